@@ -153,7 +153,7 @@ impl Service {
         let Some(name) = last_name(&block.self_ty) else {
             return refuse(&block.self_ty, "the state must be a struct or an enum");
         };
-        let app = is_app.then(|| App::new(path.clone(), folder)).transpose()?;
+        let app = is_app.then(|| App::new(path.clone(), folder, block)).transpose()?;
         Ok(Self {
             core: if is_app { quote::quote!(#path::internal::quorate_core) } else { path },
             state: (*block.self_ty).clone(),

@@ -7,7 +7,9 @@
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned;
-use syn::{FnArg, Ident, ImplItemConst, LitStr, Result, ReturnType, Signature, Type, parse_quote};
+use syn::{
+    FnArg, Ident, ImplItem, ImplItemConst, ItemImpl, LitStr, Result, ReturnType, Signature, Type, parse_quote,
+};
 
 use crate::generate::own;
 use crate::migrations::{self, File};
@@ -19,6 +21,13 @@ const SETTINGS: [&str; 5] = ["ALLOWS_RECURSION", "FOREIGN_KEYS", "IS_PRIVATE", "
 /// The methods that only the handle of a database has.
 const TAKEN: [&str; 2] = ["read_with", "read_local_with"];
 
+/// The functions that belong to `App`, each with its kind of transaction, its number of arguments and its signature.
+const HOOKS: [(&str, &str, usize, &str); 3] = [
+    ("next_deadline", "Read", 1, "fn next_deadline(tx: &Read<'_>) -> Result<Option<u64>, Error>"),
+    ("expire", "Write", 1, "fn expire(tx: &Write<'_>) -> Result<(), Error>"),
+    ("after_outage", "Write", 2, "fn after_outage(tx: &Write<'_>, gap_ms: u64) -> Result<(), Error>"),
+];
+
 const SIGNATURE: &str = "a command first takes `tx: &Write<'_>`, and a query `tx: &Read<'_>`";
 
 pub(crate) struct App {
@@ -27,14 +36,35 @@ pub(crate) struct App {
     files: Vec<File>,
     /// The items of `App` that the block defines.
     items: Vec<TokenStream>,
+    /// Whether the block has the name `next_deadline`. Otherwise `expire` is an ordinary call.
+    has_deadlines: bool,
 }
 
 impl App {
-    pub(crate) fn new(path: TokenStream, folder: Option<LitStr>) -> Result<Self> {
+    pub(crate) fn new(path: TokenStream, folder: Option<LitStr>, block: &ItemImpl) -> Result<Self> {
+        let find = |name: &str| {
+            let mut functions =
+                block.items.iter().filter_map(|it| if let ImplItem::Fn(it) = it { Some(it) } else { None });
+            functions.find(|it| it.sig.ident == name).map(|it| &it.sig.ident)
+        };
+        let has_deadlines = match (find(HOOKS[0].0), find(HOOKS[1].0)) {
+            (Some(alone), None) => {
+                return refuse(
+                    alone,
+                    format!("expiry needs both `{}` and `{}` in this block", HOOKS[0].3, HOOKS[1].3),
+                );
+            }
+            (found, _) => found.is_some(),
+        };
         let root = std::path::PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
         let read =
             |folder: LitStr| migrations::read(&root.join(folder.value())).or_else(|why| refuse(&folder, why));
-        Ok(Self { path, files: folder.map(read).transpose()?.unwrap_or_default(), items: Vec::new() })
+        Ok(Self {
+            path,
+            files: folder.map(read).transpose()?.unwrap_or_default(),
+            items: Vec::new(),
+            has_deadlines,
+        })
     }
 
     /// Each build knows the command for a migration, so that a later build can bring the first.
@@ -112,19 +142,37 @@ impl App {
             }
             _ => return Ok(None),
         };
-        if TAKEN.iter().any(|it| name == it) {
+        let hook = HOOKS.iter().find(|it| name == it.0 && (self.has_deadlines || it.0 != "expire"));
+        if let Some((_, kind, inputs, expected)) = hook {
+            if is_command != (*kind == "Write") || signature.inputs.len() != *inputs {
+                return refuse(name, format!("this name belongs to `{expected}`; a call needs another"));
+            }
+            self.add_hook(name);
+            Ok(None)
+        } else if TAKEN.iter().any(|it| name == it) {
             refuse(
                 name,
                 "a node's handle has its own method of this name, which Rust would call instead; choose another",
             )
-        } else if name == "after_outage" {
-            // As a plain call it would compile, never run after an outage, and be open to every client.
-            refuse(name, "only a state in memory has `after_outage`; a call needs another name")
         } else if matches!(signature.output, ReturnType::Default) {
             refuse(name, "a call returns a `Result`, whose error can be made from the crate's `Error`")
         } else {
             Ok(Some(is_command))
         }
+    }
+
+    /// If the function has other types than its hook, the compiler points at its name.
+    fn add_hook(&mut self, name: &Ident) {
+        let (path, tx) = (&self.path, own("tx"));
+        let (transaction, option) = (quote!(&#path::Transaction<'_>), quote!(::core::option::Option));
+        let result = |value| quote!(::core::result::Result<#value, #path::Error>);
+        let (deadline, nothing) = (result(quote!(#option<u64>)), result(quote!(())));
+        let call = quote_spanned!(name.span()=> Self::#name(#tx));
+        self.items.push(match name.to_string().as_str() {
+            "next_deadline" => quote!(fn next_deadline(#tx: #transaction) -> #deadline { #call }),
+            "expire" => quote!(fn expire(#tx: #transaction) -> #nothing { #call }),
+            _ => quote!(const AFTER_OUTAGE: #option<fn(#transaction, u64) -> #nothing> = #option::Some(Self::#name);),
+        });
     }
 
     pub(crate) fn implementation(&self, service: &Service) -> TokenStream {
@@ -145,9 +193,13 @@ impl App {
             [true, false].map(|it| Vec::from_iter(service.calls(it).filter(|it| !it.is_own).map(arm)));
         let highest = self.files.iter().map(|it| it.level).max().unwrap_or(0);
         let (levels, level_arms) = service.levels(quote!(#highest));
-        let files = (1_u32..).zip(&self.files).map(|(number, File { name, path: file, level })| {
-            quote!((#name, #path::Migration::new(#number, #level, ::core::include_str!(#file))))
+        let files = self.files.iter().map(|File { name, path: file, version, level, part }| {
+            // Cargo rebuilds the program if an included file changes.
+            let whole = quote!(::core::include_str!(#file));
+            let sql = part.as_ref().map_or(whole.clone(), |part| quote!((#whole, #part).1));
+            quote!(#path::internal::File { name: #name, version: #version, level: #level, sql: #sql })
         });
+        let has_deadlines = self.has_deadlines;
         quote! {
             #[automatically_derived]
             #[allow(unused_variables, unreachable_patterns, deprecated, clippy::all)]
@@ -159,8 +211,10 @@ impl App {
 
                 #levels
 
+                const HAS_DEADLINES: bool = #has_deadlines;
+
                 const MIGRATIONS: ::core::option::Option<#path::internal::Migrations<Self>> = {
-                    const FILES: &[(&str, #path::Migration)] = &[#(#files),*];
+                    const FILES: &[#path::internal::File] = &[#(#files),*];
                     ::core::option::Option::Some(#path::internal::Migrations {
                         files: FILES,
                         to_command: |migration| #command::Migration { migration },

@@ -180,7 +180,12 @@ fn each_mistake_in_the_calls_of_a_database_gets_one_error_with_advice() {
         ("fn add(tx: &Transaction<'_>) -> Result<(), Error> {}", "if this is a helper"),
         ("fn add(tx: &Write<'_>) {}", "returns a `Result`"),
         ("fn read_with(tx: &Read<'_>) -> Result<(), Error> {}", "its own method of this name"),
-        ("fn after_outage(tx: &Write<'_>, gap_ms: u64) -> Result<(), Error> {}", "only a state in memory"),
+        ("fn after_outage(tx: &Write<'_>) -> Result<(), Error> {}", "belongs to `fn after_outage(tx"),
+        ("fn next_deadline(tx: &Read<'_>) -> Result<Option<u64>, Error> {}", "expiry needs both"),
+        (
+            "fn next_deadline(tx: &Read<'_>) -> R {} fn expire(tx: &Write<'_>, key: u8) -> R {}",
+            "belongs to `fn expire(tx",
+        ),
     ];
     for (function, advice) in cases {
         let block = format!("impl Notes {{ {function} }}").parse().expect("tokens");

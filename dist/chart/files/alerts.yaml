@@ -1,4 +1,5 @@
 # Rules for Prometheus, with one job per cluster or group. src/docs/running/operations.md says what to do.
+# Those with the label `nodes: server` need metrics of the server. All others work for embedded nodes too.
 groups:
   - name: quorate
     rules:
@@ -40,12 +41,12 @@ groups:
       - alert: QuorateGroupUnreachable
         expr: max by (job) (quorate_shard_groups_unreachable) > 0
         for: 2m
-        labels: {severity: warning}
+        labels: {severity: warning, nodes: server}
         annotations: {summary: "{{ $labels.job }} cannot reach another group; 'quorate shard status' says why"}
       - alert: QuorateMoveStuck
         expr: max by (job) (quorate_shard_move_stuck) == 1
         for: 30s
-        labels: {severity: critical}
+        labels: {severity: critical, nodes: server}
         annotations:
           summary: "slots cannot leave {{ $labels.job }}, and may not be served"
           description: >-
@@ -94,12 +95,12 @@ groups:
           max by (job) (quorate_data_bytes / (quorate_maxmemory_bytes > 0)) > 0.9
           unless max by (job) (quorate_evictable_keys / quorate_keys) > 0.5
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, nodes: server}
         annotations: {summary: "{{ $labels.job }} uses more than 90 % of maxmemory, and most keys cannot be evicted"}
       - alert: QuorateNoMemoryLimit
         expr: max by (job) (quorate_maxmemory_bytes) == 0
         for: 1h
-        labels: {severity: warning}
+        labels: {severity: warning, nodes: server}
         annotations: {summary: "{{ $labels.job }} has no maxmemory"}
       - alert: QuorateCertificateExpires
         expr: quorate_tls_certificate_not_after_seconds - time() < 14 * 86400
@@ -114,17 +115,17 @@ groups:
       - alert: QuorateAclReloadFails
         expr: quorate_aclfile_reload_failing == 1
         for: 1m
-        labels: {severity: warning}
+        labels: {severity: warning, nodes: server}
         annotations: {summary: "{{ $labels.instance }} has refused its changed aclfile, and keeps the old users"}
       - alert: QuorateClientsRefused
         expr: rate(quorate_connections_refused_total[5m]) > 0
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, nodes: server}
         annotations: {summary: "{{ $labels.instance }} refuses clients ({{ $labels.reason }})"}
       - alert: QuorateLoginsFail
         expr: rate(quorate_auth_failures_total{reason="auth"}[5m]) > 0.1
         for: 10m
-        labels: {severity: warning}
+        labels: {severity: warning, nodes: server}
         annotations: {summary: "{{ $labels.instance }} keeps refusing logins"}
       - alert: QuorateBackupOld
         expr: time() - max by (job) (max_over_time(quorate_backup_last_timestamp_seconds[2d])) > 86400

@@ -1,7 +1,7 @@
 //! A command line with which operators work on a program's cluster from outside its processes.
 //!
 //! One line gives a program the subcommands `init`, `status`, `health`, `member`, `transfer`, `upgrade`, `align`, `backup`,
-//! `log`, `verify`, `restore` and `recover`:
+//! `log`, `verify`, `restore` and `recover`. A program on SQLite also gets `sql` and `import`.
 //!
 //! ```no_run
 //! # #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
@@ -11,8 +11,8 @@
 //! quorate_cli::mount::<Shop>("  serve ID  run a node");
 //! ```
 //!
-//! The first eight reach the nodes through their doors, whose `Access` needs an
-//! [`admin_token`](quorate_core::remote::Access::admin_token). The other four read files, with the program's types. The crate
+//! The first eight and `sql` reach the nodes through their doors, whose `Access` needs an
+//! [`admin_token`](quorate_core::remote::Access::admin_token). The others read files, with the program's types. The crate
 //! `quorate` has this crate as its module `cli`, and [its guide](https://docs.rs/quorate/latest/quorate/docs/) explains the
 //! commands.
 //!

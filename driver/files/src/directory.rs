@@ -86,14 +86,15 @@ struct Shared {
 }
 
 impl Files {
-    /// Opens a data directory and locks it for this process. Creates it if it does not exist.
+    /// Opens a data directory and locks it for this process. Creates it if it does not exist. If a driver's
+    /// `start_on_disk` keeps a log within that directory, this opens that log.
     ///
     /// # Errors
     ///
     /// The directory cannot be created or written, another node uses it, or a restore into it did not
     /// finish.
     pub fn open(path: &Path) -> Result<Self, LockError> {
-        Self::open_to_fill(path)?.finished()
+        Self::open_to_fill(&crate::layout::log_folder(path))?.finished()
     }
 
     /// Like `open`, but also accepts a directory that an interrupted restore left incomplete. Used by the

@@ -70,6 +70,7 @@
 //! | `log_disk`, `direct`, `page_cache` | how the log is written: in whole pages, with or without the page cache |
 //! | `job_lane` | the threads for recovery, snapshots and spare segments |
 //! | `directory`, `directory_lock`, `errors` | single file operations; the lock file; conversion of OS errors |
+//! | `layout` | finds the log in the directory of a node with a database |
 //! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
 //! | `recovery` | founds a new cluster from the directories of stopped nodes |
 //! | `clock` | a clock that keeps running while the machine is suspended |
@@ -86,6 +87,7 @@ mod direct;
 mod directory;
 mod errors;
 mod lanes;
+mod layout;
 mod log_disk;
 mod page_cache;
 mod panics;
@@ -111,6 +113,12 @@ mod log_lane;
 mod recovery;
 mod sync_times;
 
+use std::io;
+use std::path::Path;
+
+use quorate_core::internal::LoggedStatement;
+use quorate_core::replica::{Export, StateError};
+
 #[doc(inline)]
 pub use clock::Clock;
 pub use directory::{Files, SEGMENT_BYTES};
@@ -134,5 +142,31 @@ pub trait FromDirectory: quorate_core::typed::Database + Sized {
     /// # Errors
     ///
     /// The error is shown to the operator, so it should name the directory.
-    fn from_directory(directory: &std::path::Path) -> Result<Self, quorate_core::replica::StateError>;
+    fn from_directory(directory: &Path) -> Result<Self, StateError>;
+
+    /// Reads an ordinary database file for the command `import`.
+    #[doc(hidden)]
+    fn export_plain(_path: &Path, _last_migration: Option<&str>) -> Result<Export, StateError> {
+        Err(ONLY_SQLITE.into())
+    }
+
+    /// Writes a `backup` as an ordinary database file.
+    #[doc(hidden)]
+    fn save_plain(_path: &Path, _backup: &mut dyn io::Read) -> io::Result<()> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, ONLY_SQLITE))
+    }
+
+    /// Returns the records of the database in `directory`, as of any recent commit, and writes nothing.
+    #[doc(hidden)]
+    fn stored_records(_directory: &Path) -> Option<Vec<(u64, Vec<u8>)>> {
+        None
+    }
+
+    /// Returns the statements in the `effects` of an encoded `command`.
+    #[doc(hidden)]
+    fn statements(_command: &[u8], _effects: &[u8]) -> Vec<LoggedStatement> {
+        Vec::new()
+    }
 }
+
+const ONLY_SQLITE: &str = "only a program on SQLite has ordinary database files, so nothing was done";

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::PageReply;
 #[cfg(doc)]
 use quorate_core::typed::Feed;
 use quorate_core::typed::{Cursor, Page};
@@ -73,10 +74,16 @@ impl<T> fmt::Debug for Follower<'_, T> {
 }
 
 impl<'a, T> Follower<'a, T> {
-    /// Follows from `start` on. `watch` must return a watch of the page after the cursor that it gets.
-    pub fn new(start: Cursor, watch: impl FnMut(Cursor) -> QueryWatch<Page<T>> + Send + 'a) -> Self {
+    /// Follows from `start` on. `watch` must return a watch of the page after the cursor that it gets, or for a database of
+    /// the `Result` of that page. Such an error becomes [`CallError::QueryFailed`].
+    pub fn new<P: PageReply<Change = T>>(
+        start: Cursor,
+        mut watch: impl FnMut(Cursor) -> QueryWatch<P> + Send + 'a,
+    ) -> Self {
         Self {
-            begin_watch: Box::new(watch),
+            begin_watch: Box::new(move |after| {
+                watch(after).try_map(|it| it.into_page().map_err(CallError::QueryFailed))
+            }),
             watch: None,
             changes: VecDeque::new(),
             next: start,

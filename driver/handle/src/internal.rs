@@ -6,6 +6,7 @@ pub use crate::blocking::handle::forbid_blocking_calls;
 pub use crate::exposure::Exposure;
 pub use crate::leading::while_leading;
 pub use crate::open_streams::OpenStreams;
+pub use crate::recover::DatabaseLog;
 pub use crate::remote::{ClientHost, DoorHost};
 
 pub mod blocking {

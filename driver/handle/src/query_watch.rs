@@ -49,8 +49,18 @@ impl<T> QueryWatch<T> {
     where
         T: 'static,
     {
+        self.try_map(move |it| Ok(convert(it)))
+    }
+
+    pub(crate) fn try_map<U>(
+        self,
+        convert: impl Fn(T) -> Result<U, CallError> + Send + Sync + 'static,
+    ) -> QueryWatch<U>
+    where
+        T: 'static,
+    {
         let Self { source, query, last, pending, decode } = self;
-        QueryWatch { source, query, last, pending, decode: Box::new(move |it| decode(it).map(&convert)) }
+        QueryWatch { source, query, last, pending, decode: Box::new(move |it| decode(it).and_then(&convert)) }
     }
 
     /// Returns the current reply at the first call, and later waits, without a timeout, until the reply differs from the

@@ -2,6 +2,8 @@
 //!
 //! `quorate_files::internal::recovery` reads and writes the files. This module chooses the directories, and reports the loss.
 
+mod until;
+
 use std::any::TypeId;
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -12,11 +14,14 @@ use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{LogId, LogIndex, NodeId};
 use quorate_core::replica::{Durable, NoRestorer, StateMachine};
+use quorate_files::internal::log_folder;
 use quorate_files::internal::recovery::{
     Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, found_from_database,
     other_folders, refuse_diverged, refuse_repeated, report,
 };
 
+pub use self::until::DatabaseLog;
+pub(crate) use self::until::refuse_running;
 use crate::random::random;
 
 /// Founds a new cluster in the directory `into`, from the data `directories` of a cluster that has lost its majority
@@ -304,6 +309,7 @@ fn scan(paths: &[PathBuf], database: Option<(u128, LogId)>) -> Result<(Salvage, 
     if paths.is_empty() {
         return Err(RecoveryError::Directory("name at least one data directory to recover from".into()));
     }
+    let paths = &Vec::from_iter(paths.iter().map(|it| log_folder(it)));
     refuse_repeated(paths)?;
     paths.iter().try_for_each(|path| refuse_diverged(path))?;
     // Take all locks before the slow scans, so that a running node is reported at once.

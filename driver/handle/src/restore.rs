@@ -66,7 +66,8 @@ pub fn restore(
 ///
 /// Then start that node as after [`restore`], with a new database. The node imports the data, and passes it on to
 /// each node that is added. Like any new cluster, this one gets the newest cluster version, and the feature level of
-/// its build. If a crash interrupts the import and the node then refuses its database, give it a new one again.
+/// its build. Its index and its term jump ahead as after a restore, because the data may have fencing tokens and cursors of an
+/// earlier cluster. If a crash interrupts the import and the node then refuses its database, give it a new one again.
 ///
 /// # Errors
 ///
@@ -80,7 +81,11 @@ pub fn found_from(
 ) -> io::Result<()> {
     let id = id.into();
     check_target(files, id)?;
-    found(files, id, remains_of(export, address.to_string()))
+    found(
+        files,
+        id,
+        remains_of(export, address.to_string()).skip_ahead(quorate_files::internal::clock::unix_ms()),
+    )
 }
 
 fn check_target(files: &Files, id: NodeId) -> io::Result<()> {

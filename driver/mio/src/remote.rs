@@ -30,7 +30,7 @@ pub fn serve<S: TypedMachine>(
     let door = DoorHost::new(node.as_async(), access, tcp.exposure()?, poller.waker())?;
     let mut sockets = poller.sockets(tcp.security.clone().for_door(), DoorHost::LACKS_TLS)?.with_port(tcp)?;
     sockets.listen();
-    run(door, poller, sockets, tracing::info_span!("quorate", node = node.id().0))
+    run(door, poller, sockets, quorate_handle::internal::host::span_of(node.as_async()))
 }
 
 /// Returns a client of a cluster whose nodes [`serve`] clients. `I` is the cluster's model, or another [`Interface`].

@@ -1,5 +1,9 @@
 //! The database of one node, and the traits through which the node's batches use it.
 
+mod internals;
+#[cfg(test)]
+mod tests;
+
 use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,11 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::{fmt, io};
 
 use quorate_core::Context;
-use quorate_core::internal::Lender;
-use quorate_core::internal::{CannotApply, Damaged, SharedDatabase};
+use quorate_core::internal::{CannotApply, Damaged, Internals, Lender, SharedDatabase};
 use quorate_core::replica::{Durable, Export, Import, StateError};
 use quorate_core::typed::{Database, OnDisk, Reader};
-use quorate_files::FromDirectory;
 use rusqlite::OpenFlags;
 
 use crate::checksums::{Checksums, Part, restore_wal};
@@ -105,6 +107,20 @@ impl<A: App> Sqlite<A> {
     /// The query has failed, or the database has.
     pub fn read(&self, context: Context, query: A::Query) -> Result<A::Reply, A::Error> {
         self.query(context, query).map_err(|error| crate::Error::from(error.to_string()))?
+    }
+
+    /// Calls `read` with a read-only connection to this node's data, so that the invariant of a test can run any SQL. The time
+    /// of `now_ms()` is that of `context`.
+    ///
+    /// # Errors
+    ///
+    /// The database has failed, or a statement has taken longer than [`App::QUERY_TIMEOUT`].
+    pub fn read_with<T>(
+        &self,
+        context: Context,
+        read: impl FnOnce(&rusqlite::Connection) -> T,
+    ) -> Result<T, StateError> {
+        Ok(self.shared.read_with(context, read)?.ok_or("the read was interrupted")?)
     }
 
     /// Opens the connections, or takes note of the damage that prevents it. `needs_check` says whether a database with the
@@ -275,7 +291,7 @@ impl<A: App> Open<A> {
                 return Err(Damaged(damage).into());
             }
             if let Some(folder) = &shared.folder {
-                folder.follow(&migration::hashes(&writer.guarded)?);
+                folder.follow(&migration::records(&writer.guarded)?, writer.is_import_unchecked);
             }
             source.checksums.follow_wal(directory)?;
             source.checksums.check_writes()?;
@@ -330,6 +346,7 @@ impl<A: App> Database for Sqlite<A> {
     type Reply = Result<A::Reply, A::Error>;
 
     const LEVEL: u64 = A::LEVEL;
+    const HAS_AFTER_OUTAGE: bool = A::AFTER_OUTAGE.is_some();
 
     fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
         let lacks_space = self.shared.refuses_growth.load(Relaxed);
@@ -364,6 +381,10 @@ impl<A: App> Database for Sqlite<A> {
         self.try_write(Some(context.index), |writer| writer.replay(context, lacks_space, command, effects))
     }
 
+    fn internals(&mut self) -> Option<&mut dyn Internals> {
+        Some(self)
+    }
+
     fn query(&self, context: Context, query: A::Query) -> Result<Outcome<A>, StateError> {
         self.opened()?;
         self.shared.query::<A>(context, query, false)
@@ -387,10 +408,7 @@ impl<A: App> Database for Sqlite<A> {
     }
 
     fn raised(&mut self, level: u64) -> Result<(), StateError> {
-        self.write(|writer| {
-            writer.level = level;
-            Ok::<_, StateError>(())
-        })
+        self.tell(|writer| writer.level = level)
     }
 
     fn cluster_raised(&mut self, cluster: u16, secret: u128) -> Result<(), StateError> {
@@ -420,12 +438,6 @@ impl<A: App> Lender for Sqlite<A> {
 
 fn own(shared: &dyn SharedDatabase) -> &Shared {
     (shared as &dyn Any).downcast_ref().expect("a lender gets its own shared side")
-}
-
-impl<A: App> FromDirectory for Sqlite<A> {
-    fn from_directory(directory: &Path) -> Result<Self, StateError> {
-        Self::open(directory)
-    }
 }
 
 impl<A: App> Durable for Sqlite<A> {
@@ -460,7 +472,8 @@ impl<A: App> Durable for Sqlite<A> {
         if let Some(folder) = &shared.folder
             && self.opened()?.writer.has_changed_schema.take()
         {
-            folder.follow(&self.write(|writer| migration::hashes(&writer.guarded))?);
+            let records = self.write(|writer| migration::records(&writer.guarded))?;
+            folder.follow(&records, self.opened()?.writer.is_import_unchecked);
         }
         let open = self.open.as_mut().ok_or(CLOSED)?;
         shared.space.measure(&self.directory, || vacuum::free_bytes(&open.writer.guarded.db).ok());
@@ -526,105 +539,5 @@ impl<A: App> Durable for Sqlite<A> {
 impl<A: App> fmt::Debug for Sqlite<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sqlite").field("directory", &self.directory).finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Error, Transaction};
-
-    /// A command adds this many MiB.
-    struct Filler;
-
-    impl App for Filler {
-        type Command = u32;
-        type Query = ();
-        type Reply = u64;
-        type Error = Error;
-
-        fn apply(tx: &Transaction<'_>, mib: u32) -> Result<u64, Error> {
-            tx.execute("CREATE TABLE IF NOT EXISTS t (pad)", [])?;
-            (0..mib).map(|_| tx.execute("INSERT INTO t VALUES (zeroblob(1 << 20))", [])).sum()
-        }
-
-        fn query(_: &Transaction<'_>, (): ()) -> Result<u64, Error> {
-            Ok(0)
-        }
-    }
-
-    /// Commits a command on a disk with `free` bytes. Returns whether queries must then pause.
-    fn fill(open: &mut Open<Filler>, mib: u32, free: u64) -> bool {
-        open.writer.begin().unwrap();
-        open.writer.apply(Context::at(2, 0), false, mib).unwrap().unwrap();
-        open.writer.commit(&[]).unwrap();
-        open.bound_wal(|| Ok(free)).unwrap();
-        open.readers.is_pause_due.load(Relaxed)
-    }
-
-    #[cfg(unix)]
-    #[test]
-    fn each_open_closes_the_files_to_other_users() {
-        use std::os::unix::fs::PermissionsExt;
-        let directory = tempfile::tempdir().unwrap();
-        let paths = || {
-            directory.path().read_dir().unwrap().map(|it| it.unwrap().path()).chain([directory.path().into()])
-        };
-        for _ in 0..2 {
-            // An earlier release has left such modes.
-            paths().for_each(|it| std::fs::set_permissions(it, PermissionsExt::from_mode(0o755)).unwrap());
-            let mut database = Sqlite::open(directory.path()).unwrap();
-            fill(database.open.as_mut().unwrap(), 1, u64::MAX);
-            let open =
-                Vec::from_iter(paths().filter(|it| it.metadata().unwrap().permissions().mode() & 0o077 != 0));
-            assert!(open.is_empty() && paths().count() > 4, "{open:?}");
-        }
-    }
-
-    #[test]
-    fn export_is_abandoned_when_the_write_ahead_log_would_fill_the_disk() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut database = Sqlite::open(directory.path()).unwrap();
-        let open = database.open.as_mut().unwrap();
-        fill(open, 3, u64::MAX);
-        let mut export = open.exports.begin(&open.readers, &open.writer.guarded.db).unwrap();
-        assert!(!fill(open, 9, u64::MAX) && export.next().unwrap().is_ok());
-        assert!(fill(open, 1, RESERVE) && open.readers.interruptions.load(Relaxed) == 1);
-        assert!(export.next().unwrap().unwrap_err().to_string().contains("free at least"));
-        assert_eq!([(); 2].map(|()| fill(open, 1, RESERVE)), [true, false]);
-        assert!(open.wal_len <= WAL_BYTES);
-    }
-
-    #[test]
-    fn queries_pause_for_a_long_write_ahead_log_unless_an_export_keeps_it_anyway() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut database = Sqlite::open(directory.path()).unwrap();
-        let open = database.open.as_mut().unwrap();
-        let export = open.exports.begin(&open.readers, &open.writer.guarded.db).unwrap();
-        assert!(!fill(open, (LONG_WAL >> 20) as u32, u64::MAX));
-        drop(export);
-        assert_eq!([(); 2].map(|()| fill(open, 1, u64::MAX)), [true, false]);
-    }
-
-    #[test]
-    fn queries_do_not_pause_again_and_again_for_a_reader_of_another_program() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut database = Sqlite::open(directory.path()).unwrap();
-        let open = database.open.as_mut().unwrap();
-        fill(open, 1, u64::MAX);
-        let other = rusqlite::Connection::open_with_flags(
-            directory.path().join(DATA),
-            OpenFlags::SQLITE_OPEN_READ_ONLY,
-        )
-        .unwrap();
-        other.execute_batch("BEGIN; SELECT count(*) FROM t").unwrap();
-        assert!(fill(open, (LONG_WAL >> 20) as u32, u64::MAX) && !open.has_long_wal());
-        // A query has paused in vain.
-        open.readers.is_pause_due.store(false, Relaxed);
-        assert!(!fill(open, 1, u64::MAX));
-        assert!(fill(open, (PAUSE_GROWTH >> 20) as u32, u64::MAX) && open.has_long_wal());
-        drop(other);
-        assert_eq!([(); 2].map(|()| fill(open, 1, u64::MAX)), [true, false]);
-        assert!(!open.has_long_wal());
     }
 }

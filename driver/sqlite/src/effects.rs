@@ -418,8 +418,8 @@ impl<'a> Reader<'a> {
         self.takes(ROW, |it| row.is_none_or(|row| row == it))
     }
 
-    pub(crate) fn stops_at(&mut self, row: u64) -> bool {
-        self.takes(STOP, |it| it == row)
+    pub(crate) fn stops_at(&mut self, row: Option<u64>) -> bool {
+        self.takes(STOP, |it| row.is_none_or(|row| row == it))
     }
 
     pub(crate) fn ending(&mut self) -> Option<Ending> {

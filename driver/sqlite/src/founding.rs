@@ -16,8 +16,10 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::export::CHUNK;
+use crate::folder::Folder;
 use crate::guard::{Guarded, lossy};
 use crate::plain::parent;
+use crate::takeover::{Program, take_over};
 use crate::transaction::{LAST_ROWID, drop_samples};
 use crate::vfs::{Db, Environment};
 use crate::words::{self, quoted};
@@ -27,19 +29,23 @@ use crate::{App, Error, Sqlite, Transaction, functions};
 /// Reads any SQLite file as an export, from which a driver's `found_from` founds a cluster.
 ///
 /// ```text
-/// found_from(export_file("ledger.sqlite")?, &Files::open("data/log".as_ref())?, 1, "10.0.0.1:7200")?;
+/// found_from(export_file("ledger.sqlite")?, &Files::open("data".as_ref())?, 1, "10.0.0.1:7200")?;
 /// ```
 ///
-/// The file is not changed. It is copied beside itself, or into the temporary directory if that is not permitted. If your
-/// app has functions or collations, or no foreign keys, use [`Sqlite::export_file`].
+/// The file is not changed. It is copied beside itself, or into the temporary directory if that is not permitted.
+///
+/// The migrations that sqlx, diesel or refinery have recorded in the file count as run. If it has tables without such
+/// records, a node with a folder of migrations runs none of them, and does not get ready; use
+/// [`Sqlite::export_migrated_file`] then. Prefer [`Sqlite::export_file`], which finds that out at once, and knows your
+/// functions and collations.
 ///
 /// # Errors
 ///
-/// The file is missing or damaged. Otherwise the error lists all that would not work on a node: a missing function,
-/// collation or module, a default or a trigger that uses a time zone, a table that has used up its row ids, and a value of
-/// more than 16 MiB.
+/// The file is missing or damaged, or sqlx has left a migration half done. Otherwise the error lists all that would not work
+/// on a node: a missing function, collation or module, a default or a trigger that uses a time zone, a table that has used up
+/// its row ids, and a value of more than 16 MiB.
 pub fn export_file(path: impl AsRef<Path>) -> Result<Export, StateError> {
-    Sqlite::<Unknown>::export_file(path)
+    export::<Unknown>(path.as_ref(), Program::Unknown)
 }
 
 /// Stands for an app of which nothing is known.
@@ -61,22 +67,42 @@ impl App for Unknown {
 }
 
 impl<A: App> Sqlite<A> {
-    /// Like [`export_file`], but checks the file with the functions, the collations and the settings of `A`.
+    /// Like [`export_file`], but checks the file with the migrations, the functions, the collations and the settings of `A`.
     ///
     /// # Errors
     ///
-    /// As for `export_file`.
+    /// As for `export_file`. Also if `A` has a folder of migrations, and the file does not show which of them have run.
     pub fn export_file(path: impl AsRef<Path>) -> Result<Export, StateError> {
-        let path = std::path::absolute(path)?;
-        let file = copy(&path).and_then(prepare::<A>).map_err(|error| {
-            format!("{} cannot found a cluster, and was not changed: {error}", path.display())
-        })?;
-        Ok(Box::new(iter::from_fn(move || {
-            let mut chunk = Vec::new();
-            let read = file.as_file().take(CHUNK).read_to_end(&mut chunk);
-            read.map(|len| (len > 0).then_some(chunk)).map_err(Into::into).transpose()
-        })))
+        let folder = Folder::of::<A>();
+        export::<A>(
+            path.as_ref(),
+            folder.as_ref().map_or(Program::WithoutFolder, |it| Program::WithFolder(it, None)),
+        )
     }
+
+    /// Like [`export_file`](Self::export_file), for a file on which the migrations of `A` have run up to and including `last`,
+    /// whatever its records say. `last` is the name of a file or its version, or `"none"` if all have yet to run.
+    ///
+    /// # Errors
+    ///
+    /// As for `export_file`. Also if `A` has no such migration.
+    pub fn export_migrated_file(path: impl AsRef<Path>, last: &str) -> Result<Export, StateError> {
+        let folder =
+            Folder::of::<A>().ok_or("this program has no folder of migrations, so name none of them")?;
+        export::<A>(path.as_ref(), Program::WithFolder(&folder, Some(last)))
+    }
+}
+
+fn export<A: App>(path: &Path, program: Program<'_>) -> Result<Export, StateError> {
+    let path = std::path::absolute(path)?;
+    let file = copy(&path).and_then(|file| prepare::<A>(file, program)).map_err(|error| {
+        format!("{} cannot found a cluster, and was not changed: {error}", path.display())
+    })?;
+    Ok(Box::new(iter::from_fn(move || {
+        let mut chunk = Vec::new();
+        let read = file.as_file().take(CHUNK).read_to_end(&mut chunk);
+        read.map(|len| (len > 0).then_some(chunk)).map_err(Into::into).transpose()
+    })))
 }
 
 fn copy(path: &Path) -> Result<NamedTempFile, StateError> {
@@ -110,7 +136,7 @@ fn copy(path: &Path) -> Result<NamedTempFile, StateError> {
 }
 
 /// Checks the copy in `file`, and gives it the records of a new cluster.
-fn prepare<A: App>(file: NamedTempFile) -> Result<NamedTempFile, StateError> {
+fn prepare<A: App>(file: NamedTempFile, program: Program<'_>) -> Result<NamedTempFile, StateError> {
     let environment = Environment { temporary: Some(parent(file.path()).into()), ..Environment::default() };
     let db = Db::open(file.path(), OpenFlags::SQLITE_OPEN_READ_WRITE, environment)?;
     A::register(&db)?;
@@ -123,7 +149,7 @@ fn prepare<A: App>(file: NamedTempFile) -> Result<NamedTempFile, StateError> {
     drop_samples(&guarded)?;
     let problems = Vec::from_iter(problems(&guarded)?);
     if problems.is_empty() {
-        return Ok(file);
+        return take_over(&guarded, program).map(|()| file);
     }
     Err(format!(
         "these parts would not work:\n{}\nChange or drop them in a copy of the file. For functions and collations of your \

@@ -14,6 +14,9 @@
 //! | --- | --- |
 //! | know which SQL a command may use | [`Transaction`] |
 //! | create or change tables | [`#[calls(migrations = "…")]`](calls#migrations) |
+//! | map rows to structs | [`from_row`] |
+//! | end sessions and leases on time | [`App::next_deadline`], [`App::expire`], [`App::AFTER_OUTAGE`] |
+//! | let callers follow the changes | [`Feed`] |
 //! | read with existing code that takes a `&Connection` | the handle's `reader` |
 //! | write the commands and the queries by hand | [`App`], [`Migration`] |
 //! | add functions or collations | [`App::register`] |
@@ -26,7 +29,8 @@
 //! | --- | --- |
 //! | `database.rs`, `shared.rs` | implement the node's traits: for its batches, and for all other threads |
 //! | `writer.rs`, `writer/`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
-//! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs` | what `apply` and `query` work with |
+//! | `database/internals.rs`, `timers.rs`, `script.rs` | run the commands that are not the program's: its hooks, and an operator's SQL |
+//! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs`, `feed.rs`, `rows.rs` | what `apply` and `query` work with |
 //! | `transaction/rehearsal.rs`, `effects.rs` | record a command's statements at the leader, and run them again elsewhere |
 //! | `folder.rs`, `space.rs`, `activity.rs` | tell the node which migrations are due, when the disk runs short, and that a long command is at work |
 //! | `rules.rs`, `authorizer.rs`, `words.rs`, `dates.rs` | refuse the SQL that would make nodes differ |
@@ -36,7 +40,8 @@
 //! | `source.rs`, `files.rs` | the files of a database, and the connections to them |
 //! | `vfs.rs`, `checksums.rs`, `frames.rs` | verify each page that is read |
 //! | `export.rs`, `import.rs`, `contents.rs` | copy, replace and hash a live database |
-//! | `plain.rs`, `founding.rs` | convert to and from ordinary files |
+//! | `plain.rs`, `founding.rs`, `takeover.rs` | convert to and from ordinary files, with the records of their migrations |
+//! | `tools.rs` | what the command line needs |
 
 mod activity;
 mod authorizer;
@@ -53,6 +58,7 @@ mod dumps;
 mod effects;
 mod error;
 mod export;
+mod feed;
 mod files;
 mod folder;
 mod founding;
@@ -64,10 +70,15 @@ mod migration;
 mod notes;
 mod plain;
 mod readers;
+mod rows;
 mod rules;
+mod script;
 mod shared;
 mod source;
 mod space;
+mod takeover;
+mod timers;
+mod tools;
 mod transaction;
 mod vacuum;
 mod vfs;
@@ -84,9 +95,11 @@ use serde::de::DeserializeOwned;
 
 pub use self::database::{Sqlite, State};
 pub use self::error::{Error, ErrorKind};
+pub use self::feed::Feed;
 pub use self::founding::export_file;
 pub use self::migration::Migration;
 pub use self::plain::PlainBackup;
+pub use self::rows::from_row;
 pub use self::transaction::{Read, Transaction, Write};
 
 /// What only the code of `#[calls]` uses.
@@ -94,7 +107,7 @@ pub use self::transaction::{Read, Transaction, Write};
 pub mod internal {
     pub use quorate_core;
 
-    pub use crate::folder::Migrations;
+    pub use crate::folder::{File, Migrations};
 }
 
 /// Your commands and queries. Callers get a `Result<Self::Reply, Self::Error>`. [`#[calls]`](calls) implements this trait.
@@ -138,6 +151,46 @@ pub trait App: 'static {
 
     /// The time after which the SQL of a query is interrupted. Keep it below the timeout of a call.
     const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// `false` spares each command the call of `next_deadline`.
+    #[doc(hidden)]
+    const HAS_DEADLINES: bool = true;
+
+    /// Runs after a time in which no command could run, before the next [`expire`](Self::expire) and the next command. It
+    /// gets the length of that time in milliseconds. Extend your leases by that much, because their holders could not renew
+    /// them. Outages that follow each other may be reported as one. See
+    /// [`Model::AFTER_OUTAGE`](quorate_core::Model::AFTER_OUTAGE).
+    ///
+    /// An error is handled as one of `expire`, and nothing expires until this function has succeeded.
+    #[allow(clippy::type_complexity, reason = "an alias would hide the signature")]
+    const AFTER_OUTAGE: Option<fn(&Transaction<'_>, u64) -> Result<(), Error>> = None;
+
+    /// Returns the Unix time in milliseconds at which the first row expires. The leader calls this after each command,
+    /// so let an index answer it. It can only read.
+    ///
+    /// # Errors
+    ///
+    /// An error is handled as one of [`expire`](Self::expire).
+    fn next_deadline(tx: &Transaction<'_>) -> Result<Option<u64>, Error> {
+        let _ = tx;
+        Ok(None)
+    }
+
+    /// Removes the rows whose deadline is at or before the time of `tx`, which SQL has as `now_ms()`. This runs as a command
+    /// of its own, soon after the [next deadline](Self::next_deadline), and before any command with a later time. A query
+    /// may come first, so it should compare the time too.
+    ///
+    /// All writes wait for this function. If many rows can expire at once, remove some thousands in each call: it is called
+    /// again while anything is overdue, and commands run in between.
+    ///
+    /// # Errors
+    ///
+    /// After an error or a panic, nothing is changed, and commands go on. The leader tries again at least once a second, and
+    /// its health has a warning.
+    fn expire(tx: &Transaction<'_>) -> Result<(), Error> {
+        let _ = tx;
+        Ok(())
+    }
 
     /// Adds your functions and collations to a new connection, with `create_scalar_function`, `create_aggregate_function` and
     /// `create_collation`. Do nothing else with the connection.

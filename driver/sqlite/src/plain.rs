@@ -20,6 +20,9 @@ use crate::source::structural_damage;
 ///
 /// To convert a stored backup, `io::copy` it into this writer. The file has the data and the table `quorate_migrations`,
 /// but no sessions, so a cluster that is [founded from it](crate::export_file) does not know the old cluster's retries.
+///
+/// The tables of sqlx, diesel and refinery are as they were at the import. Before you go back to such a tool, record there the
+/// migrations that have run since.
 pub struct PlainBackup {
     path: PathBuf,
     file: NamedTempFile,
@@ -46,7 +49,14 @@ impl PlainBackup {
             let text = format!("{} exists, and was not changed; choose another name", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
-        Ok(Self { file: NamedTempFile::new_in(parent(&path))?, path, reader: ExportReader::new() })
+        let unwritable = |error: io::Error| {
+            io::Error::new(error.kind(), format!("{} cannot be written: {}", path.display(), error.kind()))
+        };
+        Ok(Self {
+            file: NamedTempFile::new_in(parent(&path)).map_err(unwritable)?,
+            path,
+            reader: ExportReader::new(),
+        })
     }
 
     /// Syncs the file, and gives it its name. This blocks.

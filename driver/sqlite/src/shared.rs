@@ -4,20 +4,22 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_core::Context;
-use quorate_core::internal::{CLOSURE, Condition, Damaged, ReadClosure, Setup, SharedDatabase};
+use quorate_core::bytes::Bytes;
+use quorate_core::internal::{CLOSURE, Condition, Damaged, ReadClosure, SQL, Setup, SharedDatabase};
 use quorate_core::replica::{StateError, View};
 use rusqlite::Connection;
 
 use crate::activity::Activity;
 use crate::contents::Contents;
+use crate::export::lengths;
 use crate::files::Patience;
 use crate::folder::Folder;
 use crate::readers::{Loan, Readers};
 use crate::space::Space;
-use crate::{App, Error, ErrorKind, Outcome, Transaction, lock};
+use crate::{App, Error, ErrorKind, Outcome, Transaction, lock, migration, script};
 
 type Closures = Arc<Mutex<BTreeMap<[u8; 9], ReadClosure>>>;
 
@@ -38,7 +40,12 @@ pub(crate) struct Warnings {
     pub(crate) vacuum: Option<String>,
     /// Why the last batch could not be applied, and what to do.
     pub(crate) obstacle: Option<String>,
+    /// The last trouble of a hook, and its time.
+    pub(crate) timers: Option<(String, Instant)>,
 }
+
+/// The time for which a hook's trouble is shown. While it lasts, the leader meets it again each second.
+const TROUBLE_SHOWN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Shared {
     state: Mutex<State>,
@@ -181,6 +188,14 @@ impl SharedDatabase for Shared {
             self.space.measure(&readers.source.directory, || None);
         }
         let is_missing = self.readers().is_ok_and(|it| it.is_some_and(|it| it.source.is_gone()));
+        let measure = |loan: Loan| Ok((lengths(&loan.db)?.1, migration::records(&loan)?));
+        let (bytes, records) = self.lend(false, measure).ok().and_then(Result::ok).unzip();
+        let migration = records.and_then(|all| {
+            let versions = all.iter().map(|it| it.version.clone().unwrap_or_else(|| it.number.to_string()));
+            let highest =
+                versions.max_by_key(|it| Vec::from_iter(it.split('.').map(|it| it.parse::<u128>().ok())));
+            Some((all.len() as u64, highest?))
+        });
         let (troubles, mut warnings) = (lock(&self.warnings), Vec::new());
         if troubles.has_long_wal {
             warnings.push(
@@ -193,11 +208,14 @@ impl SharedDatabase for Shared {
             troubles.vacuum.iter().map(|why| format!("has skipped a VACUUM: {why}; then send it again")),
         );
         warnings.extend(troubles.obstacle.clone());
+        warnings.extend(troubles.timers.clone().filter(|it| it.1.elapsed() < TROUBLE_SHOWN).map(|it| it.0));
         Condition {
             engine: format!("SQLite {}", rusqlite::version()),
             warnings,
             damage: self.damage().err(),
             is_missing,
+            bytes,
+            migration,
         }
     }
 
@@ -242,6 +260,18 @@ impl SharedDatabase for Shared {
 
     fn setup(&self) -> Option<&dyn Setup> {
         self.folder.as_ref().map(|it| it as _)
+    }
+
+    fn query_sql(&self, context: Context, sql: &str) -> Option<Bytes> {
+        let read = |loan: Loan| loan.read(context, self.timeout, |tx| tx.call(|tx| script::run(tx, sql)));
+        let answer = self.lend(true, read).unwrap_or_else(|error| Err(error.to_string()));
+        let mut reply = Vec::new();
+        script::write_reply(&answer.map_err(Error::from).and_then(|it| it.0), &mut reply);
+        Some(reply.into())
+    }
+
+    fn sql_command(&self, sql: &str) -> Option<Bytes> {
+        Some([SQL, sql.as_bytes()].concat().into())
     }
 
     fn lacks_space(&self) -> bool {

@@ -31,6 +31,8 @@ use crate::{Error, ErrorKind, words};
 pub(crate) const LAST_ROWID: &str =
     "after the row id 9223372036854775807, each node would draw random ids; use smaller ids";
 
+const ONLY_READS: &str = "a query can only read";
+
 const ENDLESS: &str = "the command was stopped after App::MAX_STEPS steps of SQL, and nothing was changed; look for a \
                        recursion without an end or a join without a condition, or split the work";
 
@@ -41,7 +43,8 @@ pub type Write<'a> = Transaction<'a>;
 pub type Read<'a> = Transaction<'a>;
 
 /// The transaction of one command or query. Statements are prepared once and cached. Parameters and rows are those of
-/// [`rusqlite`], and a value has at most 16 MiB.
+/// [`rusqlite`], and a value has at most 16 MiB. A `u64` is a parameter and a column up to 2⁶³ − 1. [`from_row`](crate::from_row)
+/// maps a row to a struct.
 ///
 /// After an error such as a violated constraint, a command may go on with other statements. A failed change of the
 /// schema, or a write of too long a value, can fail the whole command.
@@ -86,6 +89,8 @@ pub struct Transaction<'a> {
     context: Context,
     cluster_level: u64,
     pub(crate) command_level: u64,
+    /// Whether this is a query on the connection that writes.
+    pub(crate) is_read_only: bool,
     /// The failure of this node's database.
     pub(crate) failure: OnceCell<rusqlite::Error>,
     /// The error with which the command ends, whatever `apply` makes of it. No further statement runs.
@@ -144,9 +149,7 @@ impl Transaction<'_> {
 
     /// Runs one statement, and returns the number of rows that it has inserted, updated or deleted.
     pub fn execute(&self, sql: &str, params: impl Params) -> Result<u64, Error> {
-        let (db, before) = (&self.guarded.db, self.guarded.db.total_changes());
-        self.statement(sql, params, true, &mut |_| Ok(true))?;
-        Ok(if words::counts_changes(sql) && db.total_changes() != before { db.changes() } else { 0 })
+        self.counting(sql, || self.statement(sql, params, true, &mut |_| Ok(true)))
     }
 
     /// Runs statements without parameters, up to the first that fails.
@@ -235,6 +238,7 @@ impl<'a> Transaction<'a> {
             context,
             cluster_level,
             command_level,
+            is_read_only: false,
             failure,
             doom,
             depth,
@@ -271,6 +275,13 @@ impl<'a> Transaction<'a> {
             Err(error.into())
         });
         self.doom.get().map_or(result, |doom| Err(doom.clone().into()))
+    }
+
+    /// Runs the statement `sql` by `run`, and returns the number of rows that it has changed.
+    pub(crate) fn counting(&self, sql: &str, run: impl FnOnce() -> Result<(), Error>) -> Result<u64, Error> {
+        let (db, before) = (&self.guarded.db, self.guarded.db.total_changes());
+        run()?;
+        Ok(if words::counts_changes(sql) && db.total_changes() != before { db.changes() } else { 0 })
     }
 
     /// Runs statements of the crate, without the restrictions.
@@ -322,7 +333,9 @@ impl<'a> Transaction<'a> {
             if self.has_controls()
                 && let Some(control) = Control::of(&text)?
             {
-                if self.depth.get() > 0 {
+                if self.is_read_only {
+                    return Err(Error::refused(ONLY_READS));
+                } else if self.depth.get() > 0 {
                     return Err(Error::refused(
                         "this statement cannot run while rows are being read; collect them first",
                     ));
@@ -363,7 +376,10 @@ impl<'a> Transaction<'a> {
         visit: Visit<'_>,
     ) -> rusqlite::Result<()> {
         let (db, mut notes) = (&self.guarded.db, self.guarded.notes());
-        if notes.changes_schema && self.depth.get() > 1 {
+        if self.is_read_only && !rehearsal::is_read(statement) {
+            notes.refusal = Some(ONLY_READS.into());
+            return Err(rusqlite::Error::InvalidQuery);
+        } else if notes.changes_schema && self.depth.get() > 1 {
             notes.refusal =
                 Some("the schema cannot change while rows are being read; collect them first".into());
             return Err(rusqlite::Error::InvalidQuery);
@@ -478,7 +494,7 @@ impl<'a> Transaction<'a> {
             return self.failure.get_or_init(|| error).to_string().into();
         }
         match (error.sqlite_error_code(), refusal) {
-            (Some(ErrorCode::ReadOnly), _) => Error::refused("a query can only read"),
+            (Some(ErrorCode::ReadOnly), _) => Error::refused(ONLY_READS),
             (Some(ErrorCode::DiskFull), _) if self.guarded.is_writer => Error::refused(LAST_ROWID),
             (_, Some(why)) => Error::refused(why),
             (_, None) => self.reply(error.into()),

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::PoisonError;
 
+use quorate::clerk::Call;
 use quorate::replica::testing::Tape;
 use quorate_mio::{Config, Files, Role, Tcp, Tls};
 
@@ -82,6 +83,7 @@ fn of_embedded_node() -> Metrics {
         let leader = nodes.iter().find(|node| node.role().role == Role::Leader)?;
         // A node reports the age of its state only after it has caught up.
         leader.health().ok()?.age?;
+        leader.call(Call::Write("counted".into())).ok()?;
         Some(parse(&(leader.metrics().ok()? + &tls.metrics()))).filter(has_all_samples)
     });
     for node in nodes {
@@ -100,7 +102,20 @@ fn check_complete(all: &Metrics, own: &str) {
     let files = [own, "driver/files/src/sync_times.rs", "src/core/node/metrics.rs"];
     let code = files.map(|it| source(&in_repository(it))).concat();
     for name in code.split('"').filter(|it| it.starts_with("quorate_") || it.starts_with("process_")) {
-        assert!(all.contains_key(name), "the cluster of this test must be set up so that it reports {name}");
+        // Only a database has this metric, which the page describes in its text.
+        let is_listed = all.contains_key(name) || name == "quorate_migrations";
+        assert!(is_listed, "the cluster of this test must be set up so that it reports {name}");
+    }
+}
+
+/// Fails unless exactly those alerts are marked as the server's whose metrics an `embedded` node lacks.
+fn check_alerts(embedded: &Metrics) {
+    let rules = std::fs::read_to_string(in_repository("dist/chart/files/alerts.yaml")).unwrap();
+    for alert in rules.split("- alert: ").skip(1) {
+        let words = alert.split(|it: char| !it.is_alphanumeric() && it != '_');
+        let mut metrics =
+            words.filter(|it| it.starts_with("quorate_")).map(|it| it.trim_end_matches("_bucket"));
+        assert_eq!(metrics.all(|it| embedded.contains_key(it)), !alert.contains("nodes: server"), "{alert}");
     }
 }
 
@@ -112,6 +127,7 @@ fn row(name: &str, nodes: &str, Metric { help, kind, labels }: &Metric) -> Strin
 #[test]
 fn documentation_lists_every_metric() {
     let (server, embedded) = (of_server(), of_embedded_node());
+    check_alerts(&embedded);
     let mut text =
         String::from("| metric | nodes | type | labels | meaning |\n| --- | --- | --- | --- | --- |\n");
     for name in server.keys().chain(embedded.keys()).collect::<BTreeSet<_>>() {

@@ -48,7 +48,7 @@ pub fn serve<S: TypedMachine>(
     let door = DoorHost::new(node, access, port.exposure(), Arc::clone(&waker).into())?;
     let mut links = Links::new(port, Security::Plain, DoorHost::LACKS_TLS, Arc::clone(&waker).into());
     links.listen();
-    tokio::spawn(run(door, links, waker).instrument(tracing::info_span!("quorate", node = node.id().0)));
+    tokio::spawn(run(door, links, waker).instrument(quorate_handle::internal::host::span_of(node)));
     Ok(())
 }
 

@@ -227,4 +227,5 @@ def main():
     print("founded, changed, upgraded, saved, read and restored a cluster through its command line")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -2,9 +2,11 @@
 
 use alloc::string::String;
 use core::fmt;
+use core::time::Duration;
 
 use bytes::Bytes;
 
+use crate::raft::LogIndex;
 use crate::replica::{Refused, Request, SessionError};
 
 /// An operation that a caller asks a clerk to perform.
@@ -80,8 +82,22 @@ impl Call {
     }
 }
 
+/// How stale the state of a local read may be. The read waits until this node's state is fresh enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// Any state, even the empty state of a node that has just been added. This needs no other node.
+    Any,
+    /// A state with every write that was acknowledged at least this long before the call. A node that is cut off
+    /// answers for this long, less at most a second.
+    MaxAge(Duration),
+    /// A state that has applied the log at least up to this index. A command can return its
+    /// [index](crate::replica::Context::index) in its reply.
+    MinIndex(LogIndex),
+}
+
 /// The reason why a call failed. [`may_have_run`](Self::may_have_run) tells whether it is safe to make the call
-/// again.
+/// again, and [`is_retryable`](Self::is_retryable) whether that is also worth it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError {
@@ -137,6 +153,8 @@ pub enum CallError {
     /// A remote client's call did not run: the nodes that answer belong to a cluster with another name, or to another
     /// cluster than before. Holds an address and the reason.
     OtherCluster(String),
+    /// The query that a `Follower` follows has returned this error in place of a page.
+    QueryFailed(String),
 }
 
 impl CallError {
@@ -156,6 +174,7 @@ impl CallError {
             | Self::Denied(_)
             | Self::Unreachable(_)
             | Self::OtherCluster(_)
+            | Self::QueryFailed(_)
             | Self::Panicked(_) => false,
             Self::Session(
                 SessionError::TooMany
@@ -166,6 +185,37 @@ impl CallError {
             ) => false,
             Self::Session(SessionError::Expired | SessionError::Stale | SessionError::ReplyDropped) => true,
             Self::Undetermined | Self::UnreadableReply(_) | Self::UpgradeUnfinished(_) => true,
+        }
+    }
+
+    /// Returns whether the same call may succeed later or at another node, and can be repeated without running twice.
+    /// An HTTP service answers such an error with 503. Pause before you call again, because the call has usually been
+    /// retried for its whole timeout.
+    ///
+    /// The result is `false` for an [unknown outcome](Self::Undetermined). Such a call is safe to repeat only under an
+    /// [idempotency key](crate::typed::calls::Keyed).
+    pub const fn is_retryable(&self) -> bool {
+        match self {
+            Self::Refused(why) => !matches!(why, Refused::TooLarge | Refused::Change(_) | Refused::Raise(_)),
+            Self::Session(why) => {
+                matches!(why, SessionError::TooMany | SessionError::RepliesFull | SessionError::KeysFull)
+            }
+            Self::TimedOut
+            | Self::NotUpgraded { .. }
+            | Self::UpgradeUnfinished(_)
+            | Self::NotMigrated(_)
+            | Self::NotSaved(_)
+            | Self::NotAligned(_)
+            | Self::UnreadableCommand(_)
+            | Self::Unreachable(_) => true,
+            Self::Encoding(_)
+            | Self::Undetermined
+            | Self::UnreadableReply(_)
+            | Self::Panicked(_)
+            | Self::NotFounded(_)
+            | Self::Denied(_)
+            | Self::OtherCluster(_)
+            | Self::QueryFailed(_) => false,
         }
     }
 }
@@ -180,7 +230,8 @@ impl fmt::Display for CallError {
                 f.write_str("not done: too many requests are in progress; call again after a pause")
             }
             Self::Panicked(message) => write!(f, "not done: the call has panicked: {message}"),
-            Self::NotMigrated(why) => write!(f, "not done, because this node is not ready: {why}"),
+            Self::NotMigrated(why) => write!(f, "not done, because this node's database is not migrated: {why}"),
+            Self::QueryFailed(why) => write!(f, "the query has returned an error: {why}"),
             Self::NotFounded(why) => write!(f, "no cluster was founded: {why}"),
             Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
             Self::UnreadableCommand(why) => write!(

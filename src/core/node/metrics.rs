@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::fmt::{Display, Write};
 
 use super::{Status, Vitals};
+use crate::clerk::meter::{BOUNDS, Series};
 use crate::raft::{self, Role};
 use crate::time::Micros;
 
@@ -110,10 +111,18 @@ impl Page {
     pub fn refusals(&mut self, reasons: impl IntoIterator<Item = (&'static str, u64)>) {
         self.by(
             "quorate_writes_refused",
-            "Whether a write that adds data would fail here, by reason: no-leader, disk-full or maxmemory.",
+            "Whether a write that adds data would fail here, by reason, such as no-leader or disk-full.",
             "reason",
             reasons,
         );
+    }
+
+    /// Adds a histogram for each series to the current family.
+    pub(crate) fn calls<'a>(&mut self, all: impl Iterator<Item = &'a Series>) {
+        for Series { way, name, counts, sum } in all {
+            let within = BOUNDS.into_iter().zip(1..).map(|(bound, len)| (bound, counts[..len].iter().sum()));
+            self.histogram(&[("call", name), ("kind", way)], within, counts.iter().sum(), *sum);
+        }
     }
 
     pub fn certificates(&mut self, dates: impl IntoIterator<Item = (&'static str, u64)>, is_failing: bool) {

@@ -41,19 +41,30 @@ impl Raft {
         }
     }
 
-    /// Appends a no-op if there has been an outage since the last entry. Runs before each other entry is appended.
-    pub(super) fn append_outage(&mut self) {
-        planted!("leader-hides-its-outage" => return);
+    /// Counts the time since the last entry as an outage, because the state could take no command.
+    pub(crate) fn note_outage(&mut self) {
+        if let State::Leader(lead) = &mut self.state {
+            lead.outages.until = lead.outages.until.max(Some(self.now.mono));
+        }
+    }
+
+    /// Returns whether there has been an outage since the last entry, which the next entry must report.
+    pub(crate) fn take_outage(&mut self) -> bool {
+        planted!("leader-hides-its-outage" => return false);
         let (now, is_asleep) = (self.now.mono, self.is_asleep());
-        let State::Leader(lead) = &mut self.state else { return };
+        let State::Leader(lead) = &mut self.state else { return false };
         // After a suspension, a proposal may come before the heartbeat that is overdue.
         let has_stood_still = !is_asleep && now.saturating_sub(lead.beat_at) >= LEAST_OUTAGE;
         // No entry may come between the fragments of a long write, which have a reserved timestamp.
-        if (has_stood_still || lead.outages.until.is_some()) && lead.reserved.is_none() {
-            lead.outages.until.take_if(|until| *until < now);
-            if lead.stamp.is_none_or(|(at, _)| at != self.now) {
-                self.append(EntryKind::NoOp, bytes::Bytes::new());
-            }
+        let is_due = (has_stood_still || lead.outages.until.is_some()) && lead.reserved.is_none();
+        lead.outages.until.take_if(|until| is_due && *until < now);
+        is_due && self.marks_outages && lead.stamp.is_none_or(|(at, _)| at != self.now)
+    }
+
+    /// Appends a no-op if there has been an outage since the last entry. Runs before each other entry is appended.
+    pub(super) fn append_outage(&mut self) {
+        if self.take_outage() {
+            self.append(EntryKind::NoOp, bytes::Bytes::new());
         }
     }
 }

@@ -55,6 +55,29 @@ pub enum Order {
     },
     /// Reply with the next bytes of this connection's backup, and with none after its end.
     More,
+    /// Reply with what tells the node's program from another, and with its last migration, in a form that only Quorate's command line reads.
+    Outline,
+    /// Run statements on the node's SQLite in one transaction, and reply with their results, in such a form too.
+    Sql {
+        /// The statements.
+        text: String,
+        /// Whether they run as a command. Otherwise they are a linearizable query.
+        writes: bool,
+    },
+}
+
+/// The result of each statement of an [`Order::Sql`], or the error that has undone all of them.
+pub type SqlReply = Result<Vec<SqlResult>, String>;
+
+/// The result of one statement.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct SqlResult {
+    /// The names of the columns, if there is any row.
+    pub columns: Vec<String>,
+    /// The values of each row.
+    pub rows: Vec<Vec<ciborium::Value>>,
+    /// The number of rows that the statement has inserted, updated or deleted.
+    pub changes: u64,
 }
 
 /// The reason why an [`Order`] has failed.
@@ -85,6 +108,8 @@ impl From<CallError> for OrderError {
 }
 
 /// What a node says about itself and its cluster. A later release may add fields.
+// The command line of release 0.2.0 refuses an unknown field, so further facts need another order for as long as that
+// release must reach these nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {

@@ -35,11 +35,18 @@ impl<S: StateMachine> Machine<S> {
     }
 
     fn report_outage(&mut self, since: Millis) {
+        let context = self.context();
+        let gap = context.unix_ms.saturating_sub(since);
+        if let Some(rehearser) = self.database.and_then(|database| database(&mut self.state).rehearser()) {
+            // Only a leader calls the hook, so the builds need not agree on having it.
+            if self.version.has_effects() {
+                rehearser.note_outage(context, gap);
+            }
+            return;
+        }
         // While builds with and without the state's hook share a cluster, none may call it.
         let is_wanted = (self.kind().outage_level)().is_some_and(|level| level <= self.version.machine);
         if is_wanted && self.version.reports_outages() {
-            let context = self.context();
-            let gap = context.unix_ms.saturating_sub(since);
             if let Some(journal) = &mut self.journal {
                 journal.push(Journaled::Outage(context, gap));
             }

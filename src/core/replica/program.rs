@@ -19,6 +19,8 @@ pub struct Program {
     pub check_state: fn(Option<super::Supervisor>) -> Result<(), String>,
     /// Returns the names by which this program is told from another.
     pub outline: fn() -> Outline,
+    /// Returns the variants of the commands and of the queries.
+    pub call_names: fn() -> [&'static [&'static str]; 2],
     /// Fails with the reason if this build cannot read a command in a cluster of the given version.
     pub check: fn(&[u8], Version) -> Result<(), String>,
     /// Like `check`, but also returns what another build must know to read the command.
@@ -76,6 +78,37 @@ impl Outline {
             !ours.is_empty() && !theirs.is_empty() && !ours.iter().any(|name| theirs.contains(name))
         };
         (0..2).find(is_apart).map(|at| ["command", "field of the state"][at])
+    }
+}
+
+/// What tells the state behind a door from that of another program.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StateOutline {
+    is_database: bool,
+    names: Outline,
+}
+
+impl StateOutline {
+    /// Describes the state `S`.
+    pub fn of<S: super::StateMachine>(is_database: bool) -> Self {
+        let mut names = super::StateKind::<S>::of_type().program.map(|it| (it.outline)()).unwrap_or_default();
+        // Every program on SQLite has this command.
+        let common = Outline::new(&["quorate_migration"], &[]);
+        names.0[0].retain(|it| !common.0[0].contains(it));
+        Self { is_database, names }
+    }
+
+    /// Returns why a node with the state `theirs` runs another program. Unless `compares_names`, only a database and a
+    /// state in memory differ.
+    pub fn conflict(&self, theirs: &Self, compares_names: bool) -> Option<String> {
+        match (self.is_database, theirs.is_database) {
+            (true, false) => Some("it has a state in memory, and this program has a database".into()),
+            (false, true) => Some("it has a database, and this program has a state in memory".into()),
+            _ => {
+                let what = self.names.conflict(&theirs.names).filter(|_| compares_names)?;
+                Some(alloc::format!("its program and this program have no {what} in common"))
+            }
+        }
     }
 }
 

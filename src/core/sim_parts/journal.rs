@@ -7,11 +7,11 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cell::Cell;
-use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
+use crate::raft::Version;
 use crate::replica::durable::{CannotApply, ReadClosure, Setup};
 use crate::replica::{
     Condition, Context, Damaged, Durable, Export, Import, NoRestorer, Outcome, RawReader, SharedDatabase,
@@ -227,13 +227,13 @@ impl SharedDatabase for Files {
 }
 
 impl Setup for Files {
-    fn due(&self, _: u64) -> Result<Range<usize>, String> {
+    fn due(&self, _: Version) -> Result<Vec<usize>, String> {
         let storage = self.lock();
         let is_due = |(_, id): &(_, u32)| storage.content().ids.iter().all(|it| *it as u32 != *id);
-        Ok(0..storage.migration.as_ref().is_some_and(is_due).into())
+        Ok(Vec::from_iter(storage.migration.as_ref().is_some_and(is_due).then_some(0)))
     }
 
-    fn command(&self, _: usize) -> Option<Bytes> {
+    fn command(&self, _: usize, _: Version) -> Option<Bytes> {
         self.lock().migration.as_ref().map(|it| it.0.clone())
     }
 

@@ -13,6 +13,7 @@ pub(crate) use self::generated::{Caller, Manner, Pick, Unwrapped, Watcher, Write
 use super::{Database, Model, OnDisk};
 #[cfg(doc)]
 use crate::clerk::CallError;
+use crate::clerk::Freshness;
 use crate::replica::Key;
 #[cfg(doc)]
 use crate::replica::SessionError;
@@ -140,6 +141,21 @@ impl<M: Interface, C: Caller<M>> Caller<M> for Keyed<C> {
 impl<M: Interface, C: Writer<M>> Writer<M> for Keyed<C> {
     fn call_command<T: 'static>(self, command: M::Command, _: Manner, pick: Pick<M, T>) -> C::Output<T> {
         self.0.call_command(command, Manner::Keyed(self.1), pick)
+    }
+}
+
+/// Lets a node answer a query from its own state, as soon as that has the given [`Freshness`]. For example,
+/// `Local(&node, Freshness::MaxAge(second)).session(token)` needs no other node while the cluster is healthy.
+///
+/// A remote client and a test cluster make a linearizable read instead, which has every freshness.
+#[derive(Debug, Clone, Copy)]
+pub struct Local<C>(pub C, pub Freshness);
+
+impl<M: Interface, C: Caller<M> + Unwrapped> Caller<M> for Local<C> {
+    type Output<T: 'static> = C::Output<T>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Output<T> {
+        self.0.call_local(query, self.1, pick)
     }
 }
 

@@ -4,6 +4,7 @@
 //! snapshot, and a follower can go on at any node.
 
 use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
@@ -24,6 +25,12 @@ const PAGE_BYTES: usize = 256 << 10;
 pub struct Cursor(u64, LogIndex);
 
 impl Cursor {
+    /// Returns the position after the change with the number `count`, which the entry at `index` has pushed.
+    #[doc(hidden)]
+    pub const fn after(count: u64, index: LogIndex) -> Self {
+        Self(count, index)
+    }
+
     /// Returns the number of changes up to this position.
     pub const fn count(self) -> u64 {
         self.0
@@ -58,6 +65,39 @@ pub enum Page<T> {
     /// The feed has dropped changes after the cursor, or the cursor is from a history that a restore has undone. Read the state
     /// again, together with [`Feed::cursor`].
     Missed,
+}
+
+/// Returns whether a page with this number of `changes`, whose encodings have this many `bytes`, takes no further change.
+pub const fn is_page_full(changes: usize, bytes: usize) -> bool {
+    changes >= PAGE_CHANGES || bytes >= PAGE_BYTES
+}
+
+/// The reply of a query that a `Follower` follows: a page, or for a database the `Result` of a page.
+#[diagnostic::on_unimplemented(
+    message = "a `Follower` needs a query that returns a `Page`, and not `{Self}`"
+)]
+pub trait PageReply: 'static {
+    /// The type of the changes.
+    type Change;
+
+    /// Returns the page, or the text of the query's error.
+    fn into_page(self) -> Result<Page<Self::Change>, String>;
+}
+
+impl<T: 'static> PageReply for Page<T> {
+    type Change = T;
+
+    fn into_page(self) -> Result<Self, String> {
+        Ok(self)
+    }
+}
+
+impl<T: 'static, E: fmt::Debug + 'static> PageReply for Result<Page<T>, E> {
+    type Change = T;
+
+    fn into_page(self) -> Result<Page<T>, String> {
+        self.map_err(|error| alloc::format!("{error:?}"))
+    }
 }
 
 /// The latest changes of a state, as a field of that state. Commands and `expire` push whatever they count as a change, and a
@@ -130,7 +170,7 @@ impl<T> Feed<T> {
         let Some(mut seen) = seen else { return Page::Missed };
         let (mut changes, mut bytes) = (Vec::new(), Vec::new());
         for (_, change) in self.changes.range(seen..) {
-            if changes.len() >= PAGE_CHANGES || bytes.len() >= PAGE_BYTES {
+            if is_page_full(changes.len(), bytes.len()) {
                 break;
             }
             seen += 1;

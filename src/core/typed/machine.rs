@@ -29,7 +29,7 @@ impl<M: Model> StateMachine for Typed<M> {
                 check_state::<M>(M::AFTER_LOAD.is_some(), hook, supervisor)
             },
             can_read_reply: super::can_read_reply::<M::Reply>,
-            ..builds::program::<M::Command, M>()
+            ..builds::program::<M::Command, M::Query, M>()
         }),
         ..StateKind::PLAIN
     };

@@ -102,6 +102,7 @@ impl<A: App> StateMachine for AppState<A> {
                 )
             },
             outline: outline::<A>,
+            call_names: Default::default,
             check: |command, _| demands::<A>(command).map(drop),
             demands: |command, _| demands::<A>(command),
             name: |command| Words::first(command).map(|(name, _)| name),

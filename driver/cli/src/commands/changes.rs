@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 
 use lexopt::Parser;
+use quorate_core::internal::StateOutline;
 use quorate_core::raft::NodeId;
 use quorate_core::remote::{Order, Report};
 use quorate_core::typed::decode;
@@ -129,15 +130,15 @@ fn give(
     Ok(())
 }
 
-pub(super) fn init(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("init", INIT_HELP, parser, &[])?;
+pub(super) fn init(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("init", INIT_HELP, (parser, own), &[])?;
     arguments.exactly([])?;
     let node = doors.choose(|it| Ok(it.cluster_id.is_some()))?;
     give(node, &Order::Found, &arguments, "founded the cluster", "the cluster exists")
 }
 
-pub(super) fn member(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("member", MEMBER_HELP, parser, &[])?;
+pub(super) fn member(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("member", MEMBER_HELP, (parser, own), &[])?;
     let verb = arguments.operands.first().and_then(|it| it.to_str());
     let (id, order, [done, needless]) = match (verb, arguments.operands.get(1..).unwrap_or_default()) {
         (Some("list"), []) => return super::status::list_members(&doors, &arguments),
@@ -188,8 +189,8 @@ pub(super) fn member(parser: Parser) -> Result<(), Failure> {
     give(node, &order, &arguments, &format!("node {id} {done}"), &format!("node {id} {needless}"))
 }
 
-pub(super) fn transfer(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("transfer", TRANSFER_HELP, parser, &[])?;
+pub(super) fn transfer(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("transfer", TRANSFER_HELP, (parser, own), &[])?;
     let to =
         if arguments.operands.is_empty() { None } else { Some(node_id(&arguments.exactly(["one ID"])?[0])?) };
     // A doubted node takes the leadership only if it gets the order itself.
@@ -198,8 +199,8 @@ pub(super) fn transfer(parser: Parser) -> Result<(), Failure> {
     give(node, &Order::Transfer(to), &arguments, &done, &done)
 }
 
-pub(super) fn upgrade(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("upgrade", UPGRADE_HELP, parser, &["yes"])?;
+pub(super) fn upgrade(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("upgrade", UPGRADE_HELP, (parser, own), &["yes"])?;
     arguments.exactly([])?;
     confirm(&arguments)?;
     // A node asks for the version of its own build, so one with an older build would find nothing to do.
@@ -215,8 +216,8 @@ pub(super) fn upgrade(parser: Parser) -> Result<(), Failure> {
     )
 }
 
-pub(super) fn align(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("align", ALIGN_HELP, parser, &["yes"])?;
+pub(super) fn align(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("align", ALIGN_HELP, (parser, own), &["yes"])?;
     let id = node_id(&arguments.exactly(["the ID of the node whose state counts"])?[0])?;
     confirm(&arguments)?;
     let mut node =

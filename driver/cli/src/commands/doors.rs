@@ -10,11 +10,11 @@ use std::{env, thread};
 use lexopt::Parser;
 use quorate_core::bytes::Bytes;
 use quorate_core::internal::address::names_loopback;
-use quorate_core::internal::{Conversation, address};
+use quorate_core::internal::{Conversation, StateOutline, address};
 use quorate_core::remote::{Order, OrderError, Report};
-use quorate_core::typed::decode;
 use quorate_tls::internal::stream::Stream;
 use quorate_tls::internal::wire::Tls;
+use serde::de::DeserializeOwned;
 
 use super::show::{for_operator, progress};
 use crate::arguments::Arguments;
@@ -47,6 +47,8 @@ pub(super) struct Doors {
     pub(super) addresses: Vec<String>,
     token: String,
     cluster: String,
+    /// The state of this program, which the nodes must have too.
+    own: StateOutline,
     tls: Option<Arc<dyn Tls>>,
     timeout: Duration,
 }
@@ -54,6 +56,8 @@ pub(super) struct Doors {
 /// A node that has answered, with the connection to it.
 pub(super) struct Node {
     pub(super) report: Report,
+    /// The last migration of its database.
+    pub(super) migration: Option<String>,
     link: Link,
 }
 
@@ -75,7 +79,7 @@ impl Doors {
     pub(super) fn parse(
         command: &'static str,
         help: &str,
-        parser: Parser,
+        (parser, own): (Parser, &StateOutline),
         known: &[&str],
     ) -> Result<(Self, Arguments), Failure> {
         let help = help.replacen("\nExit codes:", HELP, 1);
@@ -102,7 +106,10 @@ impl Doors {
         let cluster = flags::text("cluster", setting("cluster", "QUORATE_CLUSTER").unwrap_or_default())?;
         let timeout = arguments.flag("timeout-ms").map(|it| flags::number("timeout-ms", it, 1..=3_600_000));
         let timeout = Duration::from_millis(timeout.transpose()?.unwrap_or(30_000));
-        Ok((Self { addresses, token: token.trim().into(), cluster, tls, timeout }, arguments))
+        Ok((
+            Self { addresses, token: token.trim().into(), cluster, own: own.clone(), tls, timeout },
+            arguments,
+        ))
     }
 
     /// Asks all doors at once for their reports, and returns them in the order of the addresses.
@@ -161,9 +168,21 @@ impl Doors {
         link.exchange().map_err(passing)?.map_err(lasting)?;
         link.conversation.give(&Order::Status);
         let report = link.exchange().map_err(passing)?.map_err(lasting)?;
-        let report = decode(&report)
+        let report: Report = decode(&report)
             .map_err(|why| lasting(OrderError::not_done(format!("its report cannot be read: {why}"))))?;
-        Ok(Node { report, link })
+        link.conversation.give(&Order::Outline);
+        // Release 0.2.0 does not know this order. A name that the operator has given vouches for a program.
+        let outline = link.exchange().map_err(passing)?.ok();
+        let (theirs, migration) =
+            outline.and_then(|it| decode::<(StateOutline, Option<String>)>(&it).ok()).unzip();
+        if let Some(why) = theirs.and_then(|it| self.own.conflict(&it, self.cluster.is_empty())) {
+            let Report { cluster, .. } = report;
+            let text = format!(
+                "the cluster {cluster} runs another program: {why}; check --connect, or use that program"
+            );
+            return Err(lasting(OrderError::not_done(text)));
+        }
+        Ok(Node { report, migration: migration.flatten(), link })
     }
 
     fn connect(&self, address: &str) -> io::Result<Stream<TcpStream>> {
@@ -202,7 +221,8 @@ impl Link {
 impl Node {
     /// Gives the node an order, and returns the reply.
     pub(super) fn order(&mut self, order: &Order) -> Result<Bytes, Failure> {
-        let has_effect = !matches!(order, Order::Backup { .. } | Order::More);
+        let has_effect =
+            !matches!(order, Order::Backup { .. } | Order::More | Order::Sql { writes: false, .. });
         self.link.conversation.give(order);
         let result = self.link.exchange().unwrap_or_else(|error| {
             Err(OrderError { may_have_run: true, text: format!("the connection was lost: {error}") })
@@ -210,10 +230,11 @@ impl Node {
         result.map_err(|error| {
             let text = for_operator(&format!("{}: {}", self.link.address, error.text));
             if error.may_have_run && has_effect {
-                Failure::Failed {
-                    code: NOT_KNOWN,
-                    text: format!("{text}; see 'quorate status', or repeat the command"),
-                }
+                let advice = match order {
+                    Order::Sql { .. } => "look at the rows before you repeat the SQL",
+                    _ => "see 'quorate status', or repeat the command",
+                };
+                Failure::Failed { code: NOT_KNOWN, text: format!("{text}; {advice}") }
             } else {
                 Failure::Failed {
                     code: NOT_DONE,
@@ -226,6 +247,11 @@ impl Node {
             }
         })
     }
+}
+
+/// Decodes a reply, and skips the fields that a later release has added.
+fn decode<T: DeserializeOwned>(reply: &[u8]) -> Result<T, String> {
+    ciborium::from_reader(reply).map_err(|error| format!("{error:?}"))
 }
 
 /// Fails if the nodes that have answered belong to different clusters.

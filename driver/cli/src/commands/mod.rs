@@ -5,8 +5,9 @@
 //! | `status.rs` | `status`, `health` and `member list` |
 //! | `changes.rs` | `init`, `member`, `transfer`, `upgrade` and `align` |
 //! | `backup.rs` | `backup` |
-//! | `past.rs` | `log` and `verify` |
-//! | `founding.rs` | `restore` and `recover` |
+//! | `sql.rs` | `sql` |
+//! | `past.rs`, `statements.rs` | `log` and `verify`; `log` for a database |
+//! | `founding.rs` | `restore`, `recover` and `import` |
 //!
 //! `doors.rs` reaches the nodes, `kind.rs` has what differs between a model and a database, and `show.rs` writes the output.
 
@@ -17,9 +18,12 @@ mod founding;
 mod kind;
 mod past;
 mod show;
+mod sql;
+mod statements;
 mod status;
 
 use lexopt::Parser;
+use quorate_core::internal::StateOutline;
 use quorate_core::typed::{OnDisk, TypedMachine};
 use quorate_core::{Model, Typed};
 use quorate_files::FromDirectory;
@@ -45,8 +49,12 @@ On files:
   verify    check a backup, or whether this build repeats a node's history
   restore   make the first node of a new cluster from a backup
   recover   make it from the directories of stopped nodes, or undo recent writes
+";
 
-'quorate COMMAND --help' explains each of these commands.
+const DATABASE_HELP: &str = "
+For SQLite:
+  sql       query or correct the rows, through a door
+  import    make the first node of a new cluster from an ordinary SQLite file
 ";
 
 /// Runs the subcommand that the program's first argument names, and exits the process. Returns at once if that argument is none
@@ -57,8 +65,8 @@ pub fn mount<M: Model>(own_commands: &str) {
     mount_kind::<Typed<M>>(own_commands, Kind::in_memory());
 }
 
-/// Like [`mount`], for the type `B` that you pass to `start_on_disk`. A database has no history, so `log` refuses, and `verify`
-/// takes only backups.
+/// Like [`mount`], for the type `B` that you pass to `start_on_disk`. This adds `sql` and `import`, and `verify` takes
+/// only backups.
 pub fn mount_on_disk<B: FromDirectory>(own_commands: &str) {
     mount_kind::<OnDisk<B>>(own_commands, Kind::on_disk());
 }
@@ -67,21 +75,27 @@ fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
     let mut words = std::env::args_os();
     shell::name_program(&words.next().unwrap_or_default());
     let (command, parser) = (words.next().unwrap_or_default(), Parser::from_args(words));
-    let done = match command.to_str().unwrap_or_default() {
-        "init" => changes::init(parser),
-        "status" => status::status(parser),
-        "health" => status::health(parser),
-        "member" => changes::member(parser),
-        "transfer" => changes::transfer(parser),
-        "upgrade" => changes::upgrade(parser),
-        "align" => changes::align(parser),
-        "backup" => backup::backup(parser),
-        "log" => past::log::<S>(parser),
-        "verify" => past::verify(parser, &kind),
-        "restore" => founding::restore(parser, &kind),
-        "recover" => founding::recover(parser, &kind),
-        "help" | "--help" | "-h" => {
-            shell::print(format!("usage: quorate COMMAND [FLAGS]\n\n{}\n\n{HELP}", own_commands.trim_end()));
+    let own = &StateOutline::of::<S>(kind.database.is_some());
+    let done = match (command.to_str().unwrap_or_default(), &kind.database) {
+        ("init", _) => changes::init(parser, own),
+        ("status", _) => status::status(parser, own),
+        ("health", _) => status::health(parser, own),
+        ("member", _) => changes::member(parser, own),
+        ("transfer", _) => changes::transfer(parser, own),
+        ("upgrade", _) => changes::upgrade(parser, own),
+        ("align", _) => changes::align(parser, own),
+        ("backup", _) => backup::backup(parser, own, &kind),
+        ("sql", Some(_)) => sql::sql(parser, own),
+        ("log", Some(tools)) => statements::log(parser, tools),
+        ("log", None) => past::log::<S>(parser),
+        ("verify", _) => past::verify(parser, &kind),
+        ("restore", _) => founding::restore(parser, &kind),
+        ("recover", _) => founding::recover(parser, &kind),
+        ("import", Some(tools)) => founding::import(parser, &kind, tools),
+        ("help" | "--help" | "-h", tools) => {
+            let (own, further) = (own_commands.trim_end(), tools.as_ref().map_or("", |_| DATABASE_HELP));
+            let last = "'quorate COMMAND --help' explains each of these commands.";
+            shell::print(format!("usage: quorate COMMAND [FLAGS]\n\n{own}\n\n{HELP}{further}\n{last}"));
             Ok(())
         }
         _ => return,

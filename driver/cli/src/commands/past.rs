@@ -192,6 +192,11 @@ pub(super) fn verify<S: TypedMachine>(parser: Parser, kind: &Kind<S>) -> Result<
         tell(&arguments, &backup, &text);
         return Ok(());
     }
+    if kind.database.is_some() {
+        return Err(unusable(
+            "for a database, verify takes only a backup; its log has statements, which any build repeats",
+        ));
+    }
     let replaying = progress("replaying the history", "");
     let (first, last) = open::<S>("verify", &arguments)?.verify().map_err(failure)?.into_inner();
     drop(replaying);

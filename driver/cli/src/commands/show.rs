@@ -28,6 +28,8 @@ const ADVICE: &[(&str, &str)] = &[
     ("take a backup with backup_local", "run 'quorate backup --stale'"),
     ("run Recovery::read on", "run 'quorate recover' on"),
     ("use Recovery::read_on_disk", "use the program of that node"),
+    ("with the argument backup", "with --backup"),
+    (" on the command line, or Sqlite::export_migrated_file", " NAME"),
     (", with History::seek", ", with --until"),
     (", or force it", ""),
     ("\nCallers of write_once need new sessions.", ""),
@@ -61,6 +63,8 @@ fn json_of(value: &Value) -> String {
     match value {
         Value::Integer(number) => i128::from(*number).to_string(),
         Value::Float(number) if number.is_finite() => format!("{number:?}"),
+        // JSON has no infinity, but parsers read this as one.
+        Value::Float(number) if number.is_infinite() => format!("{}e999", number.signum()),
         Value::Bool(truth) => truth.to_string(),
         Value::Text(text) => quoted(text),
         Value::Bytes(bytes) => quoted(&bytes.iter().map(|it| format!("{it:02x}")).collect::<String>()),
@@ -71,12 +75,17 @@ fn json_of(value: &Value) -> String {
     }
 }
 
+/// The most characters to which a table pads a cell.
+const WIDEST: usize = 100;
+
 /// Returns `rows` with their columns aligned.
 pub(super) fn table(rows: &[Vec<String>]) -> String {
     // The last cell of a row may be a sentence, and does not widen its column.
     let width = |at: usize| rows.iter().filter(|it| at + 1 < it.len()).map(|it| it[at].chars().count()).max();
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let widths = Vec::from_iter((0..columns).map(|at| width(at).unwrap_or(0).min(WIDEST)));
     let line = |row: &Vec<String>| {
-        let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}  ", width(at).unwrap_or(0)));
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}  "));
         printable(cells.collect::<String>().trim_end()) + "\n"
     };
     rows.iter().map(line).collect()

@@ -1,6 +1,9 @@
 //! The subcommands that only ask: `status`, `health` and `member list`.
 
+use std::collections::BTreeSet;
+
 use lexopt::Parser;
+use quorate_core::internal::StateOutline;
 use quorate_core::remote::Report;
 use serde::Serialize;
 
@@ -8,14 +11,15 @@ use super::doors::{Absence, Doors, Node, refuse_several_clusters};
 use super::show::{for_operator, table, tell};
 use crate::arguments::Arguments;
 use crate::flags::Usage;
-use crate::shell::Failure;
+use crate::shell::{Failure, printable};
 
 const STATUS_HELP: &str = "\
 usage: quorate status [FLAGS]
 
 Shows each node of --connect, why it is not ready, and its warnings. LEVEL is the feature level of the
 cluster, and BUILD the highest level that the node's build has. PANICS counts the commands that the node
-has voided since its start, which 'quorate log --voided' shows.
+has voided since its start, which 'quorate log --voided' shows. MIGRATION is the highest version that
+its database had run a moment ago.
 
 Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, no node knows a leader, or the
 nodes belong to several clusters.
@@ -37,6 +41,8 @@ Exit codes: 0 yes; 2 a flag is invalid; 3 no, for the printed reason.
 struct Entry<'a> {
     door: &'a str,
     node: Option<&'a Report>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    migration: Option<&'a str>,
     error: Option<&'a str>,
 }
 
@@ -44,6 +50,7 @@ fn entries<'a>(doors: &'a Doors, nodes: &'a [Result<Node, Absence>]) -> Vec<Entr
     let entry = |(door, node): (&'a String, &'a Result<Node, Absence>)| Entry {
         door,
         node: node.as_ref().ok().map(|it| &it.report),
+        migration: node.as_ref().ok().and_then(|it| it.migration.as_deref()),
         error: node.as_ref().err().map(|it| it.text.as_str()),
     };
     doors.addresses.iter().zip(nodes).map(entry).collect()
@@ -58,15 +65,16 @@ fn warnings(report: &Report) -> String {
     report.warnings.iter().map(|it| format!("node {} warns: {}\n", report.id, for_operator(it))).collect()
 }
 
-pub(super) fn status(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("status", STATUS_HELP, parser, &[])?;
+pub(super) fn status(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("status", STATUS_HELP, (parser, own), &[])?;
     arguments.exactly([])?;
     let nodes = doors.survey();
     let entries = entries(&doors, &nodes);
     let mut rows =
         vec![row(&[&"DOOR", &"NODE", &"ROLE", &"TERM", &"APPLIED", &"LEVEL", &"BUILD", &"PANICS", &"READY"])];
+    let has_migrations = entries.iter().any(|it| it.migration.is_some());
     let mut notes = String::new();
-    for Entry { door, node, error } in &entries {
+    for Entry { door, node, error, .. } in &entries {
         let Some(it) = node else {
             rows.push(row(&[door, &for_operator(error.unwrap_or_default())]));
             continue;
@@ -85,7 +93,16 @@ pub(super) fn status(parser: Parser) -> Result<(), Failure> {
         ]));
         notes += &warnings(it);
     }
-    tell(&arguments, &entries, &format!("{}\n{notes}", table(&rows)));
+    let migrations = entries.iter().map(|it| it.migration.unwrap_or("none"));
+    for (row, cell) in rows.iter_mut().zip(["MIGRATION"].into_iter().chain(migrations)) {
+        // The row of a door without an answer has only its reason.
+        if has_migrations && row.len() > 2 {
+            row.insert(row.len() - 1, cell.into());
+        }
+    }
+    let name = |it: &Report| printable(&format!("cluster {}", it.cluster)) + "\n";
+    let clusters = BTreeSet::from_iter(entries.iter().filter_map(|it| it.node).map(name));
+    tell(&arguments, &entries, &format!("{}\n{}{notes}", table(&rows), String::from_iter(clusters)));
     refuse_several_clusters(&nodes)?;
     match Vec::from_iter(nodes.iter().flatten()) {
         answered if answered.is_empty() => Err(Failure::not_done("no node has given its status")),
@@ -96,8 +113,8 @@ pub(super) fn status(parser: Parser) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn health(parser: Parser) -> Result<(), Failure> {
-    let (doors, arguments) = Doors::parse("health", HEALTH_HELP, parser, &["can-stop"])?;
+pub(super) fn health(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("health", HEALTH_HELP, (parser, own), &["can-stop"])?;
     arguments.exactly([])?;
     let asks_to_stop = arguments.flag("can-stop").is_some();
     if asks_to_stop && doors.addresses.len() > 1 {
@@ -108,7 +125,7 @@ pub(super) fn health(parser: Parser) -> Result<(), Failure> {
     let (yes, no) =
         if asks_to_stop { ("can stop", "must keep running") } else { ("is ready", "is not ready") };
     let (mut text, mut is_well) = (String::new(), false);
-    for Entry { door, node, error } in &entries {
+    for Entry { door, node, error, .. } in &entries {
         let Some(report) = node else {
             text += &format!("{door}: {}\n", for_operator(error.unwrap_or_default()));
             continue;

@@ -11,7 +11,6 @@ use quorate_core::internal::Replay;
 use quorate_core::internal::salvage::{Base, Run};
 use quorate_core::raft::Entry;
 use quorate_core::replica::{Context, Journaled, StateMachine};
-use quorate_core::storage::FileName;
 
 use super::input::failed;
 use super::{RecoveryError, Salvage, Until, backup_file};
@@ -56,9 +55,7 @@ impl<S: StateMachine> Cursor<S> {
     /// Returns the index and the time of the next entry.
     pub fn peek(&mut self, salvage: &Salvage) -> Result<Option<Context>, RecoveryError> {
         if let (None, Some(run)) = (self.entries.front(), self.runs.front()) {
-            let (input, name) = (&salvage.inputs[run.directory], FileName::Segment(run.segment));
-            self.entries =
-                run.entries(&input.read(name)?.0).ok_or_else(|| changed(&input.place(name)))?.into();
+            self.entries = salvage.entries(run)?.into();
             self.runs.pop_front();
         }
         Ok(self.entries.front().map(|it| self.replay.context_of(it)))

@@ -1,16 +1,16 @@
-//! Founds a new cluster from the database of a stopped node, and from the entries after it in any node's log.
+//! Founds a new cluster from a database, and from the entries after it in any node's log. That database is a stopped
+//! node's, or for a point-in-time recovery a new one that has loaded a backup.
 
 use std::io;
 
 use quorate_core::internal::Remains;
 use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
-use quorate_core::raft::{NodeId, Version};
+use quorate_core::raft::{EntryKind, NodeId, Version};
 use quorate_core::replica::{StateError, StateMachine};
-use quorate_core::storage::FileName;
 
 use super::founding::refound;
-use super::{Destination, RecoveryError, Salvage};
+use super::{Destination, RecoveryError, Salvage, Until};
 
 /// Applies to `survivor` the entries of `salvage`, whose only base is that database. Then writes the directory of a
 /// cluster whose only member is `node`.
@@ -23,14 +23,10 @@ pub fn found_from_database<S: StateMachine>(
 ) -> Result<(), RecoveryError> {
     destination.fill(|disk| {
         let mut term = 0;
-        if let Some(Salvage { inputs, plan }) = salvage {
+        if let Some(salvage @ Salvage { plan, .. }) = salvage {
             term = plan.directories.iter().map(|it| it.term).fold(0, u64::max);
             for run in plan.bases.last().into_iter().flat_map(|base| plan.runs(base)) {
-                let (input, name) = (&inputs[run.directory], FileName::Segment(run.segment));
-                let entries = run
-                    .entries(&input.read(name)?.0)
-                    .ok_or_else(|| super::cursor::changed(&input.place(name)))?;
-                survivor = survivor.apply(&entries).map_err(failed)?;
+                survivor = survivor.apply(&salvage.entries(&run)?).map_err(failed)?;
             }
         }
         let (last, stamp, version) = survivor.position();
@@ -38,6 +34,37 @@ pub fn found_from_database<S: StateMachine>(
         let remains = Remains { term, last, stamp, view: survivor.view(), peer_address, client_address };
         refound(disk, destination, node, remains, version != Version::FIRST, random).map(drop)
     })
+}
+
+/// Applies to `survivor` the entries of `salvage` that `until` admits. Returns `None` if that point is before the position
+/// of `survivor`, or if entries up to it may be missing.
+pub fn replay_until<S: StateMachine>(
+    mut survivor: Survivor<S>,
+    salvage: &Salvage,
+    until: Until,
+) -> Result<Option<Survivor<S>>, RecoveryError> {
+    let (plan, (last, stamp, _)) = (&salvage.plan, survivor.position());
+    if !until.admits(last.index, survivor.unix_ms(stamp)) {
+        return Ok(None);
+    }
+    for run in plan.bases.last().into_iter().flat_map(|base| plan.runs(base)) {
+        // A correction of the clocks changes the times of all later entries.
+        for part in salvage.entries(&run)?.split_inclusive(|it| it.kind == EntryKind::Clock) {
+            let len =
+                part.iter().take_while(|it| until.admits(it.id.index, survivor.unix_ms(it.stamp))).count();
+            survivor = survivor.apply(&part[..len]).map_err(failed)?;
+            if len < part.len() {
+                // The entries of a founding have no timestamp.
+                let has_time = survivor.position().1.unix_ms > 0;
+                return Ok((has_time || matches!(until, Until::Index(_))).then_some(survivor));
+            }
+        }
+    }
+    let is_reached = match until {
+        Until::Index(index) => index == plan.reach(),
+        Until::Time(_) => plan.is_complete(),
+    };
+    Ok(is_reached.then_some(survivor))
 }
 
 fn failed(error: StateError) -> RecoveryError {

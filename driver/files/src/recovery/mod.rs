@@ -29,7 +29,7 @@ mod source;
 mod tests;
 
 pub use cursor::{BadEntry, Cursor};
-pub use database::found_from_database;
+pub use database::{found_from_database, replay_until};
 pub use error::RecoveryError;
 pub use founding::{Destination, Founder};
 pub use input::{Input, other_folders, refuse_diverged, refuse_repeated};

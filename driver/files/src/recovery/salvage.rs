@@ -5,9 +5,9 @@ use std::path::Path;
 
 use quorate_core::internal::Replay;
 use quorate_core::internal::difference_of_states;
-use quorate_core::internal::salvage::{Base, Directory, Mismatch, Plan};
+use quorate_core::internal::salvage::{Base, Directory, Mismatch, Plan, Run};
 use quorate_core::internal::{differing_peers, expect_results};
-use quorate_core::raft::LogIndex;
+use quorate_core::raft::{Entry, LogIndex};
 use quorate_core::replica::StateMachine;
 use quorate_core::storage::FileName;
 use quorate_core::time::Millis;
@@ -74,6 +74,12 @@ impl Salvage {
             })
         })?;
         Ok(Self { inputs, plan })
+    }
+
+    /// Reads the entries of one `run` of the plan.
+    pub fn entries(&self, run: &Run) -> Result<Vec<Entry>, RecoveryError> {
+        let (input, name) = (&self.inputs[run.directory], FileName::Segment(run.segment));
+        run.entries(&input.read(name)?.0).ok_or_else(|| super::cursor::changed(&input.place(name)))
     }
 
     /// Rebuilds the state at `until`. Returns `None` if the intact snapshots and entries do not reach that

@@ -176,6 +176,15 @@ impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Result<T, CallError> {
         picked(self.read(query), pick)
     }
+
+    fn call_local<T: 'static>(
+        self,
+        query: M::Query,
+        freshness: Freshness,
+        pick: Pick<M, T>,
+    ) -> Result<T, CallError> {
+        picked(self.read_local(query, freshness), pick)
+    }
 }
 
 impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply = M::Reply>> Writer<M>

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_core::internal::PageReply;
 use quorate_core::internal::calls::{Pick, Watcher};
 use quorate_core::typed::TypedMachine;
 
 use super::handle::{Handle, wait, wait_at_most};
-use super::{CallError, Cursor, FollowError, Interface, Page};
+use super::{CallError, Cursor, FollowError, Interface};
 
 /// Follows the reply to a query, for a thread that blocks. The [async watch](crate::QueryWatch) has the details.
 #[derive(Debug)]
@@ -58,8 +59,11 @@ impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply
 pub struct Follower<'a, T>(crate::Follower<'a, T>);
 
 impl<'a, T> Follower<'a, T> {
-    /// Follows from `start` on. `watch` must return a watch of the page after the cursor that it gets.
-    pub fn new(start: Cursor, mut watch: impl FnMut(Cursor) -> QueryWatch<Page<T>> + Send + 'a) -> Self {
+    /// Follows from `start` on. `watch` must return a watch of the page after the cursor that it gets, or of its `Result`.
+    pub fn new<P: PageReply<Change = T>>(
+        start: Cursor,
+        mut watch: impl FnMut(Cursor) -> QueryWatch<P> + Send + 'a,
+    ) -> Self {
         Self(crate::Follower::new(start, move |after| watch(after).0))
     }
 

@@ -4,6 +4,7 @@ use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 use quorate_core::internal::read_reply;
+use quorate_core::node::embedded::Freshness;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Outcome, Refused, Request, StateMachine};
 use quorate_core::typed::calls::Interface;
@@ -23,6 +24,15 @@ where
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> CallFuture<'a, T> {
         Box::pin(async move { picked(self.read(query).await, pick) })
+    }
+
+    fn call_local<T: 'static>(
+        self,
+        query: M::Query,
+        freshness: Freshness,
+        pick: Pick<M, T>,
+    ) -> CallFuture<'a, T> {
+        Box::pin(async move { picked(self.read_local(query, freshness).await, pick) })
     }
 }
 

@@ -1,7 +1,10 @@
 //! Watches a node, and stops it.
 
+use std::sync::atomic::Ordering;
+
 use quorate_core::clerk::CallError;
 use quorate_core::internal::Erased;
+use quorate_core::internal::metrics::Page;
 use quorate_core::node::Status;
 use quorate_core::node::embedded::Health;
 use quorate_core::raft::{NodeId, RoleChange};
@@ -73,7 +76,10 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         let own = self.report(|machine, lanes| {
             machine.metrics(&machine.health()) + &lanes.map(Lanes::metrics).unwrap_or_default()
         });
-        Ok(own.await? + &self.0.node.doors.metrics())
+        let (mut page, time) = (Page::default(), self.0.node.backed_up_at.load(Ordering::Relaxed));
+        let help = "The Unix time at which this process has finished its last backup, or 0.";
+        page.one("quorate_backup_last_timestamp_seconds", help, time);
+        Ok(own.await? + &self.0.node.doors.metrics() + &page.text)
     }
 
     /// Returns the [`warnings`](Health::warnings) of the node's health, such as a member that is down, a state that cannot

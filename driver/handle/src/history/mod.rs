@@ -17,10 +17,9 @@ use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Context, Journaled, StateMachine};
 use quorate_core::typed::{self, TypedMachine};
 use quorate_files::internal::recovery::{Cursor, RecoveryError, Until};
-use quorate_files::{Files, LockError};
 
 pub use self::error::HistoryError;
-use crate::recover::Directories;
+use crate::recover::{Directories, refuse_running};
 use crate::{Applied, Recovery, watch};
 
 /// How much of its old log and its old snapshots a node keeps for a [`History`]. See [`Config::history`](crate::Config::history).
@@ -105,19 +104,12 @@ impl<S: StateMachine> History<S> {
     /// As for [`Recovery::read`]. A state on disk has no history, and is refused before any file is read.
     pub fn open(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self, HistoryError> {
         if crate::recover::is_on_disk::<S>() {
-            let text = "History cannot replay a state on disk, because its log reaches back only to the database's last \
-                        sync, and no snapshot has the state before that; to see an earlier state, restore a backup";
+            let text = "History cannot replay a state on disk, because no snapshot has its earlier states; \
+                        Recovery::read_until rebuilds one from a backup and the log";
             return Err(HistoryError::Files(io::Error::new(io::ErrorKind::Unsupported, text)));
         }
-        let paths: Vec<_> = directories.into_iter().collect();
-        for path in paths.iter().map(AsRef::as_ref) {
-            // The usual advice is to stop the node, whose last snapshot would then replace a part of the history.
-            if let Err(LockError::Held { .. }) = Files::open_to_read(path) {
-                let text =
-                    format!("the data directory {} is in use; copy it, and open the copy", path.display());
-                return Err(RecoveryError::Directory(text).into());
-            }
-        }
+        let paths = Vec::from_iter(directories.into_iter().map(|it| it.as_ref().to_owned()));
+        refuse_running(&paths)?;
         let directories = Directories::open::<S>(paths).map_err(HistoryError::Files)?;
         let bases = directories.salvage.plan.bases.clone();
         Self::starting_from(directories, bases)

@@ -11,15 +11,18 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::task::{Context, Poll, Waker};
 
 use quorate_core::bytes::Bytes;
-use quorate_core::clerk::CallError;
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::{StateOutline, has_effects};
 use quorate_core::node::LinkId;
-use quorate_core::raft::{Change, ChangeRefused, MemberChange};
+use quorate_core::raft::{Change, ChangeRefused, MemberChange, Version};
 use quorate_core::remote::{Door, Order, OrderError, Report};
-use quorate_core::replica::{Refused, StateMachine};
+use quorate_core::replica::{self, Refused, Request, StateMachine};
 use quorate_core::typed::encode_checked;
 
 use crate::Handle;
-use crate::driver::Driver;
+use crate::driver::{Driver, on_thread};
+use crate::handle::at_present;
+use crate::recover::is_on_disk;
 use crate::restore::CHUNK;
 
 /// The chunks of a backup that wait for its administrator, and that one answer takes.
@@ -137,6 +140,13 @@ async fn carry_out<S: StateMachine, D: Driver>(
             let report = Report::new(&Handle::shared(&node).doors.cluster, &status, node.health().await?);
             return Ok(encode_checked(&report)?);
         }
+        Order::Outline => {
+            return Ok(encode_checked(&(
+                StateOutline::of::<S>(is_on_disk::<S>()),
+                node.health().await?.migration,
+            ))?);
+        }
+        Order::Sql { text, writes } => return run_sql(&node, text, writes, status.version).await,
         Order::Backup { is_stale } => {
             let written = if is_stale { node.backup_local(queue).await } else { node.backup(queue).await };
             return written.map(|_| Bytes::new()).map_err(|error| OrderError::not_done(error.to_string()));
@@ -178,4 +188,36 @@ async fn carry_out<S: StateMachine, D: Driver>(
         result => result.map(|()| true)?,
     };
     Ok(encode_checked(&has_changed)?)
+}
+
+/// Runs an administrator's SQL at a `node` whose cluster has this `version`.
+async fn run_sql<S: StateMachine, D: Driver>(
+    node: &Handle<S, D>,
+    text: String,
+    writes: bool,
+    version: Version,
+) -> Outcome {
+    let no_sql = || OrderError::not_done("not done: the node's state is no SQLite");
+    let shared = Handle::shared(node);
+    let database = shared.database.clone().ok_or_else(no_sql)?;
+    if !writes {
+        let replica::Outcome::Applied(index) = node.call(Call::Other(Request::Barrier)).await? else {
+            return Err(CallError::TimedOut.into());
+        };
+        // After a failed migration, the program's readers have no context, but an operator must see the rows.
+        let last = shared.readable.get().unwrap_or(quorate_core::Context::at(index, 0));
+        let context = at_present(last, shared.wall_clock);
+        let reply = on_thread::<D, _>("quorate-sql", move || Ok(database.query_sql(context, &text))).await;
+        return reply.map_err(|error| OrderError::not_done(format!("not done: {error}")))?.ok_or_else(no_sql);
+    } else if !has_effects(version) {
+        return Err(OrderError::not_done("not done: the cluster is not upgraded yet; call Handle::upgrade"));
+    }
+    // Without a session the command is sent only once, and a leader takes it even after a migration has failed.
+    let command = database.sql_command(&text).ok_or_else(no_sql)?;
+    let unknown = "it is unknown whether the SQL has run";
+    match node.call(Call::Other(Request::Write(command))).await {
+        Ok(replica::Outcome::Reply(reply)) => Ok(reply),
+        Err(error) if !error.may_have_run() => Err(error.into()),
+        Ok(_) | Err(_) => Err(OrderError { may_have_run: true, text: unknown.into() }),
+    }
 }

@@ -99,7 +99,7 @@ fn start_node<M: StateMachine, S: Read + Write>(
     let site = Site { storage, database, port };
     let (node, started) =
         crate::host::Host::start::<Threads>(config, site, state, (SUPERVISOR, clocks.now()), bell.waker())?;
-    let span = tracing::info_span!("quorate", node = started.id().0);
+    let span = started.span();
     let streams = OpenStreams::new(security, NODE_LACKS_TLS);
     let host =
         Host::new(Machine::Node(Box::new(node)), streams, clocks, bell, span).map_err(StartError::System)?;
@@ -123,7 +123,7 @@ pub fn serve<M: TypedMachine, S: Read + Write>(
     let (port, bell) = (port.into(), Arc::<Bell>::default());
     let door = DoorHost::new(node.as_async(), access, port.exposure(), bell.waker())?;
     let streams = OpenStreams::new(port.security.for_door(), DoorHost::LACKS_TLS);
-    let span = tracing::info_span!("quorate", node = node.id().0);
+    let span = crate::host::span_of(node.as_async());
     Host::new(Machine::Door(Box::new(door)), streams, Clocks::system(), bell, span)
 }
 

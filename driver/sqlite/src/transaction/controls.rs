@@ -58,7 +58,7 @@ pub(crate) enum Control<'s> {
 /// What the controls of one command have done.
 #[derive(Default)]
 pub(crate) struct Controls {
-    has_begun: Cell<bool>,
+    pub(crate) has_begun: Cell<bool>,
     pub(crate) has_switched: Cell<bool>,
     pub(crate) wants_vacuum: Cell<bool>,
 }

@@ -220,7 +220,7 @@ impl Transaction<'_> {
             if effects.enters_row(Some(rows)) {
                 inner = self.replay_steps(effects);
             }
-            Ok(inner.is_ok() && !effects.stops_at(rows))
+            Ok(inner.is_ok() && !effects.stops_at(Some(rows)))
         };
         // A statement that cannot be compiled does not set its ending.
         self.ending.set(Ending::Failed);

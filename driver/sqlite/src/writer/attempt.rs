@@ -75,7 +75,7 @@ impl<A: App> Writer<A> {
 
     /// Runs `function` as a command that needs the feature `level`. If it has no savepoint, undoing it ends the
     /// transaction.
-    fn attempt<T, E: From<Error>>(
+    pub(super) fn attempt<T, E: From<Error>>(
         &self,
         (moment, level): (Moment, u64),
         way: Way<'_>,
@@ -126,6 +126,21 @@ impl<A: App> Writer<A> {
             effects: tx.recorder.take().map(|it| it.into_inner().finish()).unwrap_or_default(),
             aftermath: Aftermath { misfit: tx.misfit.take(), panic },
         })
+    }
+
+    /// Runs `function` as a query that sees the open transaction.
+    pub(super) fn peek<T>(
+        &self,
+        moment: Moment,
+        function: impl FnOnce(&Transaction<'_>) -> Result<T, Error>,
+    ) -> rusqlite::Result<Result<T, Error>> {
+        self.prepare_connection(moment, Way::Applied)?;
+        let mut tx = Transaction::new(&self.guarded, moment.context, moment.level, 0);
+        tx.is_read_only = true;
+        self.guarded.activity().limit(A::MAX_STEPS.max(1), true);
+        let outcome = tx.call(function);
+        self.guarded.activity().limit(u64::MAX, false);
+        tx.failure.take().map_or(Ok(outcome), Err)
     }
 
     /// Runs `function` and the checks at its end, with the limits on steps and on disk space.

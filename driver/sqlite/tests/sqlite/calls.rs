@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use quorate_core::node::testing::Cluster;
-use quorate_mio::{Access, CallError, ClientConfig, Freshness, History, Watching, connect, serve};
+use quorate_mio::{Access, CallError, ClientConfig, Freshness, History, Local, Watching, connect, serve};
 use quorate_sqlite::{ErrorKind, Read, State, Write, calls};
 use serde::{Deserialize, Serialize};
 
@@ -165,7 +165,7 @@ fn node_whose_migration_fails_or_was_changed_says_so_and_stays_a_member() {
     let node = site.start::<first::Users>(0);
     assert_eq!(first::UsersCalls::counts(&node), Ok(Ok((2, 0, 0))));
     node.shutdown().unwrap();
-    fails("migration 1 has run with other SQL than the file 1_users.sql has");
+    fails("the migration 1_users.sql has run with other SQL than its file has");
 }
 
 /// A build whose migration waits for the test, and then fails.
@@ -229,7 +229,10 @@ fn reader_runs_on_its_callers_thread_and_obeys_the_freshness() {
         assert_eq!(reader.read_with(count), Ok(number));
         assert_eq!(reader.read_local_with(Freshness::MaxAge(std::time::Duration::ZERO), count), Ok(number));
     }
+    assert_eq!(Local(&nodes[2], Freshness::Any).counts(), Ok(Ok((2, 19, 0))));
     assert_eq!(reader.read(UsersQuery::Counts {}), Ok(Ok(UsersReply::Counts(Ok((2, 19, 0))))));
+    nodes[..2].iter().for_each(|it| it.shutdown().unwrap());
+    assert_eq!(Local(&nodes[2], Freshness::Any).counts(), Ok(Ok((2, 19, 0))), "it needs no majority");
     nodes[2].shutdown().unwrap();
     assert!(reader.read_local_with(Freshness::Any, count).is_err());
 }
@@ -237,5 +240,5 @@ fn reader_runs_on_its_callers_thread_and_obeys_the_freshness() {
 #[test]
 fn history_says_at_once_that_it_cannot_replay_a_database() {
     let error = History::<State<first::Users>>::open(["missing"]).unwrap_err();
-    assert!(error.to_string().contains("restore a backup"), "{error}");
+    assert!(error.to_string().contains("Recovery::read_until"), "{error}");
 }

@@ -92,7 +92,7 @@ fn logged_id() -> u64 {
 
 /// Waits until the node `id` has logged `text`.
 async fn logs(id: u64, text: &str) {
-    let node = format!("{{node={id}}}");
+    let node = format!("{{node={id} cluster=");
     for _ in 0..3000 {
         if LINES.lock().unwrap().iter().any(|line| line.contains(&node) && line.contains(text)) {
             return;

@@ -12,7 +12,7 @@ use crate::node::lifecycle::upgrade;
 use crate::node::metrics::{self, Page};
 use crate::node::{Diagnosis, Event, Vitals};
 use crate::raft::{LogIndex, Version};
-use crate::replica::StateMachine;
+use crate::replica::{Catalog, StateMachine};
 use crate::time::Micros;
 
 /// The number of reports in a row that must show trouble in the cluster before it counts as lasting.
@@ -60,6 +60,9 @@ pub struct Standing {
 pub struct Health {
     /// The reason why the node should get no requests, or `None` if it [is ready](Self::is_ready).
     pub not_ready: Option<String>,
+    /// The highest version among the migrations that the node's database has run.
+    #[doc(hidden)]
+    pub migration: Option<String>,
     /// The reason why the node must keep running, or `None` if it [can stop](Self::can_stop).
     pub needed: Option<String>,
     /// The number of entries that this node knows to be committed, and has not applied.
@@ -156,6 +159,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let difference = node.divergence.differences(node.scene()).next();
         Health {
             not_ready: self.why_not_ready(),
+            migration: node.files.database_condition().and_then(|it| Some(it.migration.clone()?.1)),
             needed: diagnosis
                 .why_needed()
                 .or_else(|| difference.as_ref().map(|it| format!("this node {it}"))),
@@ -171,6 +175,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 .chain(repair)
                 .chain(plain)
                 .chain(upgrade)
+                .chain(self.migrating.warning())
                 .chain(of_cluster)
                 .collect(),
         }
@@ -219,6 +224,20 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.events.push(Event::Vitals(own.into()));
     }
 
+    /// Returns each reason for which a write may fail here, and whether it holds.
+    fn refusals(&self) -> [(&'static str, bool); 5] {
+        let node = &self.node;
+        let refuses_growth =
+            node.replica().is_some_and(|it| !it.catalog().get(Catalog::LACKS_SPACE).is_empty());
+        [
+            ("no-leader", node.leader().is_none()),
+            ("disk-full", node.gauges().is_disk_full() || refuses_growth),
+            ("not-migrated", self.migrating.refuses_any()),
+            ("doubted", node.scene().is_doubted()),
+            ("split", node.divergence.is_split()),
+        ]
+    }
+
     /// Returns the node's metrics in the text format of Prometheus, under the names that the server uses. Pass the
     /// result of [`health`](Self::health).
     pub fn metrics(&self, health: &Health) -> String {
@@ -233,10 +252,21 @@ impl<S: StateMachine, T> Embedded<S, T> {
         node.files.report_scrubs(&mut vitals, &node.out.counters, &node.situation);
         page.ready(health.is_ready());
         page.node(&node.status(), &vitals, node.files.looks_full(node.scene()));
-        let reasons = [("no-leader", node.leader().is_none()), ("disk-full", node.gauges().is_disk_full())];
-        page.refusals(reasons.map(|(reason, holds)| (reason, holds.into())));
+        page.refusals(self.refusals().map(|(reason, holds)| (reason, holds.into())));
+        let condition = node.files.database_condition();
         let bytes = node.replica().map_or(0, |it| it.usage().bytes.unwrap_or(it.raft().snapshot_len()));
-        page.one("quorate_data_bytes", "The size of the state, or of its last snapshot.", bytes);
+        let bytes = condition.and_then(|it| it.bytes).unwrap_or(bytes);
+        page.one(
+            "quorate_data_bytes",
+            "The size of the state or the database, or of its last snapshot.",
+            bytes,
+        );
+        if let Some((count, version)) = condition.and_then(|it| it.migration.as_ref()) {
+            let help = "The number of migrations that have run. The label is their highest version.";
+            page.by("quorate_migrations", help, "last", [(version, *count)]);
+        }
+        page.family("quorate_call_duration_seconds", "The time from a call at this node to its result.");
+        page.calls(self.clerk.meter.iter().flat_map(|it| it.used()));
         for (name, help, time) in [
             (
                 "quorate_state_age_seconds",

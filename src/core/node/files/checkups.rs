@@ -122,9 +122,14 @@ impl<S: StateMachine> Files<S> {
         format!("has a damaged database: {place}; check its disk; {advice}")
     }
 
+    /// Returns the result of the last checkup.
+    pub(in crate::node) fn database_condition(&self) -> Option<&Condition> {
+        self.checkups.as_ref()?.last.as_ref()
+    }
+
     /// Returns the findings of the last checkup, each as the rest of a sentence that begins with this node.
     pub(in crate::node) fn database_warnings(&self, node: &Situation) -> Vec<String> {
-        let Some(last) = self.checkups.as_ref().and_then(|it| it.last.as_ref()) else { return Vec::new() };
+        let Some(last) = self.database_condition() else { return Vec::new() };
         last.damage
             .iter()
             .map(|it| self.describe_damage(it, node))

@@ -18,8 +18,8 @@ use alloc::string::String;
 use crate::node::context::Situation;
 use crate::node::network::links::Links;
 use crate::node::outbox::Outbox;
-use crate::raft::{EntryKind, LogIndex, OLDEST_SERVED, Recovered, Version};
-use crate::replica::{Exported, Replica, Request, StateMachine, Tag};
+use crate::raft::{EntryKind, LogIndex, OLDEST_SERVED, Recovered, Stamp, Version};
+use crate::replica::{Replica, Request, StateMachine, Tag};
 use crate::storage::has_skipped;
 use crate::time::Micros;
 
@@ -121,7 +121,8 @@ impl Floor {
             None => last == 1 + of_raft.count() as u64,
             Some(snapshot) => {
                 has_database
-                    && snapshot.id.last == Exported::FOUNDING
+                    // Only the snapshot from an export has no timestamp.
+                    && snapshot.stamp == Stamp::default()
                     && !planted!("cluster-from-an-export-is-not-raised")
             }
         };

@@ -150,7 +150,7 @@ fn log(node: &Node<Tape>, snapshot: Option<LogId>, kinds: &[EntryKind]) -> Recov
 }
 
 #[test]
-fn cluster_is_new_only_before_its_first_command_or_at_the_position_of_an_export() {
+fn cluster_is_new_only_before_its_first_command_or_with_the_snapshot_of_an_export() {
     use EntryKind::{Command, Configuration, NoOp};
     let node = &mut Lone::only().node;
     for (kinds, is_new) in [
@@ -162,8 +162,10 @@ fn cluster_is_new_only_before_its_first_command_or_at_the_position_of_an_export(
         node.floor.note_start(&log(node, None, kinds), kinds.len() as u64, false);
         assert_eq!(node.floor.is_new(), is_new, "{kinds:?}");
     }
-    for (has_database, index, is_new) in [(true, 1, true), (true, 2, false), (false, 1, false)] {
-        node.floor.note_start(&log(node, Some(LogId::new(1, index)), &[]), index, has_database);
+    for (has_database, unix_ms, is_new) in [(true, 0, true), (true, 1, false), (false, 0, false)] {
+        let mut recovered = log(node, Some(LogId::new(1, 7)), &[]);
+        recovered.snapshot.iter_mut().for_each(|it| it.stamp.unix_ms = unix_ms);
+        node.floor.note_start(&recovered, 7, has_database);
         assert_eq!(node.floor.is_new(), is_new);
     }
 }

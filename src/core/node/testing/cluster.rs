@@ -514,5 +514,7 @@ impl<S: StateMachine> Cluster<S> {
 fn migrations_of(database: &impl Durable, level: u64) -> Vec<bytes::Bytes> {
     let shared = database.shared_database();
     let Some(setup) = shared.as_ref().and_then(|it| it.setup()) else { return Vec::new() };
-    setup.due(level).unwrap_or_else(|why| panic!("setup: {why}")).filter_map(|at| setup.command(at)).collect()
+    let version = crate::raft::Version::new(crate::raft::CLUSTER_VERSION, level);
+    let due = setup.due(version).unwrap_or_else(|why| panic!("setup: {why}"));
+    due.into_iter().filter_map(|at| setup.command(at, version)).collect()
 }

@@ -12,6 +12,7 @@ use core::ops::Deref;
 use bytes::Bytes;
 
 use crate::raft::{LogIndex, Version};
+use crate::replica::timers::{Timer, is_internal};
 use crate::replica::{
     Answer, Context, Durable, Export, Hooks, Import, Recipient, Rehearser, RestoreError, Restorer,
     StateError, StateKind, StateMachine,
@@ -217,14 +218,33 @@ impl<S: Durable> Rehearser for Recorded<S> {
     fn rehearse(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>, effects: &mut Vec<u8>) {
         let (Some(rehearser), start) = (self.state.rehearser(), reply.len()) else { return };
         rehearser.rehearse(context, command, reply, effects);
-        let [command, reply] = [command, &reply[start..]].map(Bytes::copy_from_slice);
-        self.records.get_mut().push(Record::Rehearsal { context, command, reply });
+        // The checks match commands with calls, and an internal command has none.
+        if !is_internal(command) {
+            let [command, reply] = [command, &reply[start..]].map(Bytes::copy_from_slice);
+            self.records.get_mut().push(Record::Rehearsal { context, command, reply });
+        }
     }
 
     fn replay(&mut self, context: Context, command: &[u8], reply: &[u8], effects: &[u8]) {
         let Some(rehearser) = self.state.rehearser() else { return };
         rehearser.replay(context, command, reply, effects);
-        self.record_command(context, command, Some(reply));
+        if !is_internal(command) {
+            self.record_command(context, command, Some(reply));
+        }
+    }
+
+    fn has_timers(&mut self) -> bool {
+        self.state.rehearser().is_some_and(Rehearser::has_timers)
+    }
+
+    fn next_timer(&mut self, context: Context) -> Option<Timer> {
+        self.state.rehearser()?.next_timer(context)
+    }
+
+    fn note_outage(&mut self, context: Context, gap_ms: Millis) {
+        if let Some(rehearser) = self.state.rehearser() {
+            rehearser.note_outage(context, gap_ms);
+        }
     }
 }
 

@@ -22,6 +22,7 @@ use crate::replica::apply::Machine;
 use crate::replica::envelope::is_fragment;
 use crate::replica::rehearsal::Stage;
 use crate::replica::stalls::Purpose;
+use crate::replica::timers::SLOW_JOB;
 use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored, StateMachine};
 use crate::time::Micros;
 
@@ -485,6 +486,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn conclude_batch(&mut self, mut batch: Batch<S>, out: &mut Actions<S>) {
+        let began = self.on_disk.as_ref().map_or(self.mono, |it| it.last_batch.0);
+        if self.mono - began >= SLOW_JOB && self.rehearses() && !planted!("slow-job-is-no-outage") {
+            self.raft.note_outage();
+        }
         if batch.results.panic.is_some() {
             return self.undo_batch(batch);
         } else if batch.results.obstacle.is_some() {
@@ -493,11 +498,12 @@ impl<S: StateMachine> Replica<S> {
         match batch.stage.take() {
             Some(Stage::Rehearse(job)) => {
                 self.regain_database(&mut batch.machine);
-                return self.conclude_rehearsal(*job, batch.machine);
+                return self.conclude_rehearsal(*job, batch.machine, began);
             }
             Some(Stage::RollBack) => return self.regain_database(&mut batch.machine),
             Some(Stage::Commit(_)) => self.rehearsals.committed_at = Some(self.mono),
-            None => {}
+            None if batch.entries.is_empty() => {}
+            None => self.rehearsals.timers.forget(),
         }
         let Batch { machine, queries, entries, ending, readers, sample_at, results, .. } = batch;
         let stand_in = self.regain(machine);

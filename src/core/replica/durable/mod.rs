@@ -55,6 +55,7 @@ pub(crate) use import::{Imported, Importer};
 pub(super) use jobs::{BATCH_LEN, OnDisk};
 pub(crate) use readers::{QUERY_LANES, Queries};
 pub(crate) use records::Home;
+pub(super) use records::unix_time_in;
 pub use shared::{CLOSURE, CannotApply, Condition, Damaged, ReadClosure, Setup, SharedDatabase};
 pub(crate) use start::{Handed, Misfit, Start};
 pub use survivor::Survivor;

@@ -19,6 +19,7 @@ use crate::checksum;
 use crate::raft::{DiskId, NodeId};
 use crate::replica::apply::Machine;
 use crate::replica::snapshot::{Clocks, WITH_CATALOG, write_catalog, write_header, write_session};
+use crate::replica::unix_time::UnixTime;
 use crate::replica::{Catalog, ReplicaRestorer, RestoreError, Restored, Restorer, StateKind, StateMachine};
 
 const FORMAT: u32 = 1;
@@ -107,4 +108,9 @@ pub(super) fn read<S: StateMachine>(
     }
     values.try_for_each(|(_, session)| restorer.push(session))?;
     Ok((home, restorer.finish_with(|_| Ok((kind.empty)(0)))?))
+}
+
+/// Returns the mapping to Unix time that the `records` of a database of `S` hold.
+pub(in crate::replica) fn unix_time_in<S: StateMachine>(records: Vec<(u64, Vec<u8>)>) -> Option<UnixTime> {
+    read(StateKind::<S>::of_type(), records).ok().map(|(_, restored)| restored.unix)
 }

@@ -5,11 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
-use core::ops::Range;
 
 use bytes::Bytes;
 
 use super::StateError;
+use crate::raft::Version;
 use crate::replica::{Context, Outcome, View};
 
 /// The error of a database whose stored bytes are not those that it has written. The text says where.
@@ -54,6 +54,10 @@ pub struct Condition {
     pub damage: Option<Damaged>,
     /// Whether the open files were deleted. A [`sync`](super::Durable::sync) writes them again if it can.
     pub is_missing: bool,
+    /// The size of the data, in bytes.
+    pub bytes: Option<u64>,
+    /// The number of migrations that have run, and their highest version.
+    pub migration: Option<(u64, String)>,
 }
 
 /// A caller's closure, which gets a connection. It returns the delivery of its result, which the database runs only if
@@ -99,6 +103,19 @@ pub trait SharedDatabase: Any + Send + Sync {
         None
     }
 
+    /// Runs an operator's `sql` on the last commit, and returns the CBOR of an [`SqlReply`](crate::remote::admin::SqlReply).
+    /// Returns `None` if the database has no SQL.
+    fn query_sql(&self, context: Context, sql: &str) -> Option<Bytes> {
+        let _ = (context, sql);
+        None
+    }
+
+    /// Returns the [internal](crate::replica::timers::INTERNAL) command that runs an operator's `sql`, and has the same kind of reply.
+    fn sql_command(&self, sql: &str) -> Option<Bytes> {
+        let _ = sql;
+        None
+    }
+
     /// Returns whether this node's disk is nearly full. This must return at once.
     fn lacks_space(&self) -> bool {
         false
@@ -113,12 +130,24 @@ pub trait SharedDatabase: Any + Send + Sync {
 /// The commands with which a program brings its database up to date (`node/embedded/setup.rs`). Each must change nothing
 /// if it comes again. No method may wait for the disk.
 pub trait Setup {
-    /// Returns the positions of the commands that the last commit lacks, and that the cluster's `level` allows. The error
-    /// says why the database does not fit this program.
-    fn due(&self, level: u64) -> Result<Range<usize>, String>;
+    /// Returns the positions of the commands that the last commit lacks, and that the cluster's `version` allows, in the
+    /// order in which they must run. The error says why the database does not fit this program.
+    fn due(&self, version: Version) -> Result<Vec<usize>, String>;
 
-    /// Returns the encoded command at the position `at`.
-    fn command(&self, at: usize) -> Option<Bytes>;
+    /// Returns the encoded command at the position `at`, for a cluster of this `version`.
+    fn command(&self, at: usize, version: Version) -> Option<Bytes>;
+
+    /// Returns the lowest feature level of the calls that may need the command at the position `at`.
+    fn level(&self, at: usize) -> u64 {
+        let _ = at;
+        0
+    }
+
+    /// Returns the feature level of a caller's `command`.
+    fn level_of(&self, command: &[u8]) -> u64 {
+        let _ = command;
+        0
+    }
 
     /// Returns a sentence if that command's `outcome` is a failure that another attempt would meet too.
     fn failure(&self, at: usize, outcome: Outcome) -> Option<String>;

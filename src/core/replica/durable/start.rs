@@ -23,6 +23,7 @@ use super::{Arc, Casts, Damaged, Durable, OnDisk, QUERY_LANES, RawReader, StateE
 use crate::raft::{ConfigError, LogId, NodeId, Recovered};
 use crate::replica::apply::Machine;
 use crate::replica::erased::Erased;
+use crate::replica::timers::Timers;
 use crate::replica::{Config, Replica, RestoreError, Restored, SharedDatabase, StateKind, StateMachine};
 use crate::time::Now;
 
@@ -248,7 +249,7 @@ impl<S: StateMachine> Replica<S> {
     ) -> Result<Self, ConfigError> {
         let Handed { mut state, casts, content, live_readers, .. } = database;
         let (mut on_disk, is_damaged) = (OnDisk::new(casts, home), matches!(content, Content::Damaged(_)));
-        let rehearses = (casts.exclusive)(&mut state).rehearser().is_some();
+        let has_timers = (casts.exclusive)(&mut state).rehearser().map(|it| it.has_timers());
         on_disk.shared = (casts.shared)(&state).shared_database();
         on_disk.readers.are_live = !live_readers.is_empty();
         on_disk.readers.opened(0, live_readers);
@@ -268,7 +269,8 @@ impl<S: StateMachine> Replica<S> {
         machine.sessions.track_changes();
         let mut replica = Self::with_machine(config, recovered, machine, base, now)?;
         replica.on_disk = Some(Box::new(on_disk));
-        replica.rehearsals.are_offered = rehearses;
+        replica.rehearsals.are_offered = has_timers.is_some();
+        replica.rehearsals.timers = Timers::new(has_timers == Some(true));
         replica.snapshot_asked = has_file && import.is_none();
         if is_damaged {
             replica.shelve_database();

@@ -7,12 +7,17 @@ use core::fmt;
 
 use super::batch::{Batch, Failure, whole_requests};
 use super::export::Exported;
+use super::import::Importer;
 use super::jobs::BATCH_LEN;
 use super::records::{self, Home};
 use super::{Casts, Durable, StateError};
-use crate::raft::{Entry, LogId, Stamp, Version};
+use crate::raft::{DiskId, Entry, LogId, NodeId, Stamp, Version};
 use crate::replica::apply::Machine;
-use crate::replica::{Restored, StateKind, StateMachine, View};
+use crate::replica::{RestoreError, Restored, Restorer, StateKind, StateMachine, View};
+use crate::time::Millis;
+
+/// Takes the next bytes of a snapshot.
+type Push<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), RestoreError>;
 
 /// The database of a stopped node, with the position and the sessions that its records hold.
 pub struct Survivor<S> {
@@ -42,6 +47,29 @@ impl<S: StateMachine + Durable> Survivor<S> {
         machine.sessions.track_changes();
         Ok(Self { machine, casts: Casts::new(), home, unapplied: Vec::new() })
     }
+
+    /// Gives the new database `state` the snapshot of `cluster` whose bytes `snapshot` passes on. Without a snapshot, the
+    /// position is before the log's first entry.
+    pub fn import(
+        state: S,
+        cluster: u128,
+        snapshot: Option<impl FnOnce(Push<'_>) -> Result<(), StateError>>,
+    ) -> Result<Self, StateError> {
+        if !state.records()?.is_empty() {
+            return Err("the database has data, which a recovery would overwrite; open a new database".into());
+        }
+        let (casts, home) = (Casts::new(), Home { cluster, node: NodeId(0), disk: DiskId(0) });
+        let mut machine = match snapshot {
+            Some(read) => {
+                let mut importer = Importer::new(state, casts, home);
+                read(&mut |bytes| importer.push(bytes))?;
+                importer.finish().map_err(|error| error.to_string())??.0
+            }
+            None => Machine::empty(StateKind::of_type()).with_state(state),
+        };
+        machine.sessions.track_changes();
+        Ok(Self { machine, casts, home, unapplied: Vec::new() })
+    }
 }
 
 impl<S: StateMachine> Survivor<S> {
@@ -53,6 +81,12 @@ impl<S: StateMachine> Survivor<S> {
     /// Returns the last applied entry, with its timestamps and the cluster version.
     pub const fn position(&self) -> (LogId, Stamp, Version) {
         (self.machine.applied, self.machine.stamp, self.machine.version)
+    }
+
+    /// Returns the Unix time of an entry with `stamp`, if no correction of the clocks lies between the position and that
+    /// entry.
+    pub fn unix_ms(&self, stamp: Stamp) -> Millis {
+        self.machine.unix.at(stamp.unix_ms)
     }
 
     /// Applies and commits `entries`, which directly follow those of the last call, or the position.

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use super::job::Job;
+use super::timers::Timers;
 use super::transaction::{LINGER, Taken, Transaction};
 use crate::raft::{self, EntryKind, LogIndex, Refusal};
 use crate::replica::apply::{Effect, Machine};
@@ -15,7 +16,7 @@ use crate::replica::envelope::{Envelope, is_fragment};
 use crate::replica::pending::Applied;
 use crate::replica::queue::Room;
 use crate::replica::{Kind, Outcome, Phase, Refused, Replica, Request, StateMachine, Wrapped};
-use crate::time::{Micros, Now};
+use crate::time::{Micros, Millis, Now};
 
 /// How far a node is with the migrations of its own build.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub(in crate::replica) enum Stage {
 /// The kind of the next [`Stage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// Holds the number of requests.
+    /// Holds the number of requests, which is 0 in a job for the timers alone.
     Rehearse(usize),
     Commit,
     RollBack,
@@ -49,6 +50,7 @@ pub(in crate::replica) struct Rehearsals<S> {
     /// Whether the state is a database that can rehearse.
     pub(in crate::replica) are_offered: bool,
     pub(in crate::replica) migrations: Migrations,
+    pub(in crate::replica) timers: Timers,
     open: Option<Box<Transaction<S>>>,
     /// The time at which the last transaction has committed.
     pub(in crate::replica) committed_at: Option<Micros>,
@@ -56,7 +58,8 @@ pub(in crate::replica) struct Rehearsals<S> {
 
 impl<S> Default for Rehearsals<S> {
     fn default() -> Self {
-        Self { are_offered: false, migrations: Migrations::Done, open: None, committed_at: None }
+        let timers = Timers::default();
+        Self { are_offered: false, migrations: Migrations::Done, timers, open: None, committed_at: None }
     }
 }
 
@@ -91,6 +94,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn set_migrations(&mut self, migrations: Migrations) {
         if mem::replace(&mut self.rehearsals.migrations, migrations) != migrations {
             self.stalls.review();
+            self.rehearsals.timers.forget();
         }
     }
 
@@ -167,22 +171,51 @@ impl<S: StateMachine> Replica<S> {
             && self.raft.persisted() >= open.last.index
     }
 
-    /// Returns the number of queued requests that the next job may take, unless it is 0.
+    /// Returns the number of queued requests that the next job may take, unless that job would have no work.
     fn count_requests(&self) -> Option<usize> {
-        if self.queue.requests.is_empty() || !self.holds_queue_for_rehearsal() || self.is_database_waiting() {
+        let is_timer_due = self.timer_at().is_some_and(|at| at <= self.mono);
+        if (self.queue.requests.is_empty() && !is_timer_due)
+            || !self.holds_queue_for_rehearsal()
+            || self.is_database_waiting()
+        {
             return None;
         }
-        let (next, _) = self.raft.next_entry()?;
-        // A view for a fingerprint can be taken only at the end of a transaction.
-        let most = self.next_sample().map_or(u64::MAX, |at| (at + 1).saturating_sub(next.index));
+        let most = self.most_entries();
         // Readers cannot see the earlier commands of a transaction until a slow command has ended. So it begins a new
         // one.
         let is_quick = |request: &Request| {
             request.command_within().is_none_or(|it| !self.is_slow(Kind::of_write(self.kind(), it), 0))
         };
         let fits = |request| !self.is_barred(request) && (!self.rehearsals.is_open() || is_quick(request));
-        let requests = self.queue.requests.iter().take(most.min(BATCH_LEN as u64) as usize);
-        Some(requests.take_while(|(_, request)| fits(request)).count()).filter(|count| *count > 0)
+        let requests = self.queue.requests.iter().take(most);
+        let count = requests.take_while(|(_, request)| fits(request)).count();
+        (count > 0 || (is_timer_due && most > 0)).then_some(count)
+    }
+
+    /// Returns the most entries of the next job. A view for a fingerprint can be taken only at the end of a transaction.
+    fn most_entries(&self) -> usize {
+        let left = self.next_sample().map_or(u64::MAX, |at| at.saturating_sub(self.raft.last_id().index));
+        left.min(BATCH_LEN as u64) as usize
+    }
+
+    /// Returns whether the hooks of this build may run on the data.
+    fn runs_timers(&self) -> bool {
+        self.rehearsals.timers.is_used()
+            && self.rehearsals.migrations == Migrations::Done
+            && !self.is_doubted()
+    }
+
+    /// Returns the time of the next job for the timers alone.
+    fn timer_at(&self) -> Option<Micros> {
+        self.rehearsals.timers.wake_at().filter(|_| {
+            self.runs_timers() && self.holds_queue_for_rehearsal() && self.may_propose_own_command()
+        })
+    }
+
+    /// Returns the time up to the entry with `stamp` in which this leader could not serve, and that no entry marks.
+    fn take_outage(&mut self, stamp: raft::Stamp) -> Millis {
+        let since = self.raft.stamp_of(self.raft.last_id()).filter(|_| self.raft.take_outage());
+        self.rehearsals.timers.take_outage(since.map_or(0, |it| stamp.unix_ms.saturating_sub(it.unix_ms)))
     }
 
     /// Returns whether `request` would run a function on data that it does not fit. Only migrations come without a
@@ -201,34 +234,42 @@ impl<S: StateMachine> Replica<S> {
             taken.push(Taken { waiter, data: self.encode(&mut request)?, has_timed_out: false });
         }
         let requests = taken.iter().map(|it| it.data.clone()).collect();
-        let job = Job::new(!self.rehearsals.is_open(), first, requests, &self.config.raft);
+        let mut job = Job::new(!self.rehearsals.is_open(), first, requests, &self.config.raft);
+        job.most = self.most_entries();
+        job.runs_timers = self.runs_timers();
+        job.outage_ms = self.take_outage(first.1);
         // No time passes for nodes in lockstep.
         let has_time = self.supervisor().is_some_and(|it| !it.is_lockstep());
         let is_in_stream = has_time && self.rehearsals.committed_at.is_some_and(|at| self.mono - at < LINGER);
         let last = self.raft.last_id();
-        self.rehearsals
-            .open
-            .get_or_insert_with(|| Box::new(Transaction::after(last, is_in_stream)))
-            .taken
-            .extend(taken);
+        let open =
+            self.rehearsals.open.get_or_insert_with(|| Box::new(Transaction::after(last, is_in_stream)));
+        open.taken.extend(taken);
+        open.outage_ms = open.outage_ms.saturating_add(job.outage_ms);
         self.raft.reserve_stamp(Some(first.1));
         Some(job)
     }
 
-    /// Takes the `fork` and the results of a `job` that has ended.
-    pub(in crate::replica) fn conclude_rehearsal(&mut self, job: Job, fork: Machine<S>) {
+    /// Takes the `fork` and the results of a `job` that has begun at the time `began`.
+    pub(in crate::replica) fn conclude_rehearsal(&mut self, job: Job, fork: Machine<S>, began: Micros) {
         job.costs.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
         self.panics.reports.extend(job.panics);
         let Some(open) = self.rehearsals.open.as_mut().filter(|it| !it.is_abandoned) else { return };
-        let done = job.planned.iter().filter(|it| it.outcome.is_some()).count();
+        let done = job.planned.iter().filter(|it| it.outcome.is_some() && !it.is_timer).count();
         if let Some(outcome) = job.refusal {
             if let Some(refused) = open.taken.remove(done).filter(|it| !it.has_timed_out) {
                 self.replies.ended(refused.waiter.tag, outcome);
             }
             return self.abandon_rehearsal();
         }
+        if job.runs_timers {
+            self.rehearsals.timers.set(began, job.next_timer, job.planned.iter().any(|it| it.is_timer));
+        }
         (open.fork, open.planned, open.is_full) = (Some(fork), job.planned.into(), job.is_last);
         let rest = open.taken.split_off(done);
+        if open.is_appended() {
+            self.raft.reserve_stamp(None);
+        }
         self.put_back(rest);
     }
 
@@ -239,6 +280,7 @@ impl<S: StateMachine> Replica<S> {
         let (taken, term) = (mem::take(&mut open.taken), open.last.term);
         (open.is_abandoned, open.fork) = (true, None);
         open.planned.clear();
+        self.rehearsals.timers.undo(self.mono, open.outage_ms);
         self.raft.reserve_stamp(None);
         self.interrupt_rehearsal();
         self.put_back(taken);
@@ -362,7 +404,7 @@ impl<S: StateMachine> Replica<S> {
         if staged > 0 {
             self.raft.use_reserved_stamp();
             self.feed_core(now, core);
-            if self.rehearsals.taken() == 0 {
+            if self.rehearsals.open.as_ref().is_none_or(|it| it.is_appended()) {
                 self.raft.reserve_stamp(None);
             }
         }
@@ -384,7 +426,7 @@ impl<S: StateMachine> Replica<S> {
     /// before the entry that follows them, so reads would wait for ever. The tick may use the reserve of a full log.
     fn end_orphaned_fragments(&mut self) {
         let last = self.raft.last_id().index;
-        if self.rehearsals.taken() == 0
+        if self.rehearsals.open.as_ref().is_none_or(|it| it.is_appended())
             && self.holds_queue_for_rehearsal()
             && self.raft.entries(last, last).any(|it| it.kind == EntryKind::Command && is_fragment(&it.data))
         {
@@ -428,11 +470,18 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the time at which the rehearsal needs a step.
     pub(in crate::replica) fn wake_for_rehearsal(&self) -> Option<Micros> {
-        let open = self.rehearsals.open.as_ref()?;
+        let timer = self.timer_at().filter(|at| *at > self.mono);
+        let Some(open) = &self.rehearsals.open else { return timer };
         if !self.queue.awaits_space && self.room_for_planned(0).is_some() {
             return Some(self.mono);
         }
         let lingering = open.lingers_until().filter(|at| (self.mono + 1..Micros::MAX).contains(at));
-        open.taken.iter().filter(|it| !it.has_timed_out).map(|it| it.waiter.deadline).chain(lingering).min()
+        open.taken
+            .iter()
+            .filter(|it| !it.has_timed_out)
+            .map(|it| it.waiter.deadline)
+            .chain(lingering)
+            .chain(timer)
+            .min()
     }
 }

@@ -9,13 +9,15 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::split_request;
+use super::timers::{Timer, is_internal};
 use crate::raft::{self, Entry, EntryKind, LogId, Stamp};
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::durable::{Durable, Failure};
-use crate::replica::envelope::{Envelope, in_fragments, with_effects};
+use crate::replica::envelope::{Envelope, in_fragments, of_write, with_effects};
 use crate::replica::parts::part_len;
 use crate::replica::supervised::{name_of, reply_to_panic};
-use crate::replica::{Catalog, Kind, MAX_REQUEST, Outcome, Refused, StateMachine, Supervisor};
+use crate::replica::{Catalog, Context, Kind, MAX_REQUEST, Outcome, Refused, StateMachine, Supervisor};
+use crate::time::Millis;
 
 /// The length in bytes of the entries after which a job takes no further request. None of them is sent before the job
 /// ends.
@@ -26,6 +28,8 @@ pub(super) struct Planned {
     pub(super) data: Bytes,
     /// The outcome of the request that ends with this entry. A fragment has none.
     pub(super) outcome: Option<Outcome>,
+    /// Whether that request is a timer, which the job has added.
+    pub(super) is_timer: bool,
 }
 
 /// The requests of one job, and its results.
@@ -38,6 +42,13 @@ pub(in crate::replica) struct Job {
     requests: Vec<Bytes>,
     max_entry_bytes: usize,
     part_len: usize,
+    /// The number of entries after which the job takes no further request.
+    pub(super) most: usize,
+    /// The outages of which the job first tells the database.
+    pub(super) outage_ms: Millis,
+    pub(super) runs_timers: bool,
+    /// The milliseconds from the job's time to the database's next timer.
+    pub(super) next_timer: Option<Millis>,
     /// The entries of the first requests. The other requests wait for the next job.
     pub(super) planned: Vec<Planned>,
     /// Why the request after those cannot enter the log. The transaction must then be rolled back.
@@ -72,6 +83,10 @@ impl Job {
             first,
             max_entry_bytes: config.max_entry_bytes,
             part_len: part_len(config),
+            most: usize::MAX,
+            outage_ms: 0,
+            runs_timers: false,
+            next_timer: None,
             planned: Vec::with_capacity(requests.len()),
             refusal: None,
             is_last: false,
@@ -92,9 +107,25 @@ impl Job {
         if self.begins {
             database(&mut machine.state).begin()?;
         }
+        let context = self.context(machine);
+        if self.outage_ms > 0
+            && let Some(rehearser) = database(&mut machine.state).rehearser()
+        {
+            rehearser.note_outage(context, self.outage_ms);
+        }
         let shared = database(&mut machine.state).shared_database();
         let (mut buffers, mut bytes) = (Buffers::default(), 0);
-        for data in core::mem::take(&mut self.requests) {
+        let (mut requests, mut fired) = (core::mem::take(&mut self.requests).into_iter(), None);
+        loop {
+            let due = self.due_timer(machine, database)?.map(|it| it.command);
+            if self.is_last || bytes >= JOB_BYTES || self.planned.len() >= self.most {
+                return Ok(());
+            }
+            // An `expire` that works in chunks leaves something overdue. The requests do not wait for all chunks.
+            let mut timer = due.filter(|_| fired != due);
+            fired = due;
+            planted!("request-overtakes-a-timer" => timer.take_if(|_| requests.len() > 0));
+            let Some(data) = timer.map(of_write).or_else(|| requests.next()) else { return Ok(()) };
             if let Some(shared) = &shared {
                 shared.refuse_growth(!machine.catalog.get(Catalog::LACKS_SPACE).is_empty());
             }
@@ -106,18 +137,40 @@ impl Job {
             });
             database(&mut machine.state).take_error().map_or(Ok(()), Err)?;
             self.costs.extend(Kind::of_entry(machine.kind(), &entry).map(|kind| (kind, nanos)));
-            let Some((data, outcome)) = result? else { break };
+            let Some((data, outcome)) = result? else { return Ok(()) };
             bytes += data.len();
-            self.plan(data, outcome, &mut buffers.entries);
+            self.plan(data, outcome, timer.is_some(), &mut buffers.entries);
             machine.applied.index = self.first.0.index + self.planned.len() as u64 - 1;
             // The node acts on the catalog only after the commit.
             self.is_last =
                 machine.catalog.changed() != catalog || database(&mut machine.state).is_batch_full();
-            if self.is_last || bytes >= JOB_BYTES {
-                break;
-            }
         }
-        Ok(())
+    }
+
+    /// Returns the context of the job's next entry.
+    fn context<S: StateMachine>(&self, machine: &Machine<S>) -> Context {
+        let (LogId { term, index }, stamp) = self.first;
+        Context {
+            term,
+            ..Context::at(index + self.planned.len() as u64, machine.machine_time(stamp.unix_ms))
+        }
+    }
+
+    /// Asks the database for its next timer, and returns that timer if it is due.
+    #[inline]
+    fn due_timer<S: StateMachine>(
+        &mut self,
+        machine: &mut Machine<S>,
+        database: Cast<S>,
+    ) -> Result<Option<Timer>, Failure> {
+        if !self.runs_timers {
+            return Ok(None);
+        }
+        let context = self.context(machine);
+        let timer = database(&mut machine.state).rehearser().and_then(|it| it.next_timer(context));
+        database(&mut machine.state).take_error().map_or(Ok(()), Err)?;
+        self.next_timer = timer.map(|it| it.at.saturating_sub(context.unix_ms));
+        Ok(timer.filter(|it| it.at <= context.unix_ms))
     }
 
     /// Runs the request in `entry`. Returns the data that enters the log in its place, and its outcome; or `None` after a
@@ -140,7 +193,7 @@ impl Job {
             return Ok(Some((entry.data.clone(), outcome_of(effect, || Bytes::copy_from_slice(reply)))));
         };
         let (kind, command) = (machine.kind(), request.1);
-        if !machine.state.understands(command) {
+        if !is_internal(command) && !machine.state.understands(command) {
             self.refusal = Some(Outcome::Unreadable("the leader cannot read the command".into()));
             return Ok(None);
         }
@@ -161,7 +214,7 @@ impl Job {
             }
         });
         if machine.journal.is_some() {
-            machine.journal_command(envelope, &effect, reply);
+            machine.journal_effects(envelope, &effect, reply, effects);
         }
         if entry.data.len() + reply.len() + effects.len() > MAX_REQUEST {
             self.refusal = Some(Outcome::Refused(Refused::TooLarge));
@@ -172,13 +225,13 @@ impl Job {
     }
 
     /// Adds the entry with `data`, or its fragments if it is too long.
-    fn plan(&mut self, mut data: Bytes, outcome: Outcome, space: &mut BytesMut) {
+    fn plan(&mut self, mut data: Bytes, outcome: Outcome, is_timer: bool, space: &mut BytesMut) {
         if data.len() > self.max_entry_bytes {
             let (fragments, join) = in_fragments(&data, self.part_len, space);
-            self.planned.extend(fragments.into_iter().map(|data| Planned { data, outcome: None }));
+            self.planned.extend(fragments.into_iter().map(|data| Planned { data, outcome: None, is_timer }));
             data = join;
         }
-        self.planned.push(Planned { data, outcome: Some(outcome) });
+        self.planned.push(Planned { data, outcome: Some(outcome), is_timer });
     }
 }
 

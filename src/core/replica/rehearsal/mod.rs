@@ -52,33 +52,49 @@
 //! | `transaction.rs` | what a leader knows about the open transaction of its database |
 //! | `job.rs` | the job that rehearses commands in that transaction |
 //! | `database.rs` | the replica's side: starts those jobs, appends their entries, and answers |
+//! | `timers.rs` | when those jobs call a database's `expire` and `after_outage` |
+//! | `listing.rs` | finds the commands and their effects in a log, for an operator |
 
 mod database;
 pub(super) mod fork;
 mod job;
+pub(crate) mod listing;
+pub(crate) mod timers;
 mod transaction;
 
 use alloc::vec::Vec;
 
 pub(crate) use self::database::Migrations;
 pub(super) use self::database::{Rehearsals, Stage};
+use self::timers::{EXPIRE, Timer, is_internal};
 use super::apply::{EXPIRED_BY_ENTRY, Effect, Machine, Numbered};
 use super::envelope::{Envelope, owner_of};
-use super::{Context, StateMachine};
+use super::{Context, Journaled, StateMachine};
 use crate::raft::{LogId, Stamp};
+use crate::time::Millis;
 
-/// A database whose commands run only at the leader. Both methods are called within a transaction, and keep their
+/// A database whose commands run only at the leader. Its methods are called within a transaction, and keep their
 /// errors for [`take_error`](super::Durable::take_error).
 ///
 /// The transaction stays open between two jobs. Meanwhile, queries and the digest must show the last commit.
 /// [`roll_back`](super::Durable::roll_back) must also work if no transaction is open.
 pub trait Rehearser {
-    /// Runs `command`, which this build [understands](StateMachine::understands). Appends its reply to `reply`, and what
+    /// Runs `command`, which this build [understands](StateMachine::understands) or which [is internal](is_internal).
+    /// Appends its reply to `reply`, and what
     /// [`replay`](Self::replay) needs to `effects`. If this panics, it must first have undone the command.
     fn rehearse(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>, effects: &mut Vec<u8>);
 
     /// Makes the changes that a rehearsal of `command` has made in any build. That rehearsal has given `reply`.
     fn replay(&mut self, context: Context, command: &[u8], reply: &[u8], effects: &[u8]);
+
+    /// Returns whether [`next_timer`](Self::next_timer) may ever return a timer. Called once, outside a transaction.
+    fn has_timers(&mut self) -> bool;
+
+    /// Returns the timer that is due first, given the data in the open transaction. This changes nothing.
+    fn next_timer(&mut self, context: Context) -> Option<Timer>;
+
+    /// Adds `gap_ms` to the outages that `after_outage` has yet to get. Those have ended at the time of `context`.
+    fn note_outage(&mut self, context: Context, gap_ms: Millis);
 }
 
 impl<S: StateMachine> Machine<S> {
@@ -132,9 +148,22 @@ impl<S: StateMachine> Machine<S> {
             out.extend_from_slice(reply);
         });
         if self.journal.is_some() {
-            self.journal_command(envelope, &effect, &out[start..]);
+            self.journal_effects(envelope, &effect, &out[start..], effects);
         }
         Some(effect)
+    }
+
+    /// Records the rehearsed command in `envelope` for the watchers. No type of theirs can show what an internal command
+    /// other than an expiry has changed, so that is a gap.
+    #[cold]
+    fn journal_effects(&mut self, envelope: Envelope<'_>, effect: &Effect, reply: &[u8], effects: &[u8]) {
+        let change = match envelope.command().filter(|it| is_internal(it)) {
+            None => return self.journal_command(envelope, effect, reply),
+            Some(_) if effects.is_empty() => return,
+            Some(EXPIRE) => Journaled::Expiry(self.context()),
+            Some(_) => Journaled::Gap(self.applied.index),
+        };
+        self.journal.get_or_insert_default().push(change);
     }
 }
 

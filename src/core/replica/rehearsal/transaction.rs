@@ -23,7 +23,7 @@ use crate::raft::{LogId, LogIndex};
 use crate::replica::Outcome;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::pending::Waiter;
-use crate::time::Micros;
+use crate::time::{Micros, Millis};
 
 /// The time after its first answer from which a transaction is drained. Local reads and watchers of the leader lag by
 /// about this much while writes keep coming, as those of a busy follower do.
@@ -53,7 +53,7 @@ pub(super) struct Transaction<S> {
     /// placeholder, because the replica keeps the database between two jobs.
     pub(super) fork: Option<Machine<S>>,
     pub(super) taken: VecDeque<Taken>,
-    /// The entries of the first taken requests.
+    /// The entries of the first taken requests, and of the timers among them.
     pub(super) planned: VecDeque<Planned>,
     /// The entry with which the log must end for the transaction to go on.
     pub(super) last: LogId,
@@ -65,6 +65,8 @@ pub(super) struct Transaction<S> {
     answered_at: Option<(Micros, Micros)>,
     /// Whether the transaction has begun within [`LINGER`] after the last commit.
     is_in_stream: bool,
+    /// The outages of which its jobs have told the database.
+    pub(super) outage_ms: Millis,
     /// Whether a job has asked for a commit.
     pub(super) is_full: bool,
     /// Whether the database has changes that the log will not get, so that it must roll back.
@@ -84,6 +86,7 @@ impl<S> Transaction<S> {
             answered: 0,
             answered_at: None,
             is_in_stream,
+            outage_ms: 0,
             is_full: false,
             is_abandoned: false,
         }
@@ -96,7 +99,12 @@ impl<S> Transaction<S> {
 
     /// Returns whether every request has its entries in the log, and the database waits for its next job.
     pub(super) fn is_idle(&self) -> bool {
-        self.fork.is_some() && self.taken.is_empty() && !self.is_abandoned
+        self.fork.is_some() && self.is_appended() && !self.is_abandoned
+    }
+
+    /// Returns whether no request and no timer waits for its entry.
+    pub(super) fn is_appended(&self) -> bool {
+        self.taken.is_empty() && self.planned.is_empty()
     }
 
     /// Returns whether the transaction is still short and young enough for further requests.
@@ -116,8 +124,8 @@ impl<S> Transaction<S> {
 
     /// Counts the next planned entry as appended. Returns its data, and the waiter that gets its outcome.
     pub(super) fn append_next(&mut self) -> Option<(Bytes, Option<Waiter>)> {
-        let Planned { data, outcome } = self.planned.pop_front()?;
-        let taken = self.taken.pop_front_if(|_| outcome.is_some());
+        let Planned { data, outcome, is_timer } = self.planned.pop_front()?;
+        let taken = self.taken.pop_front_if(|_| outcome.is_some() && !is_timer);
         self.last.index += 1;
         self.bytes += data.len();
         self.outcomes.push(outcome);

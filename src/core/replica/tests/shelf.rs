@@ -109,6 +109,7 @@ impl StateMachine for Shelf {
         program: Some(Program {
             check_state: |_| Ok(()),
             outline: Outline::default,
+            call_names: Default::default,
             check: |_, _| Err("it is alien".into()),
             demands: |_, _| Ok(Demands::default()),
             name: |name| Some(name),

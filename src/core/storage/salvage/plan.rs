@@ -48,6 +48,11 @@ pub struct Run {
 }
 
 impl Run {
+    /// Returns the indexes of the run's entries.
+    pub const fn indexes(&self) -> RangeInclusive<LogIndex> {
+        self.span.first..=self.span.last
+    }
+
     /// Returns the run's entries from the `bytes` of its segment, or `None` if they are not intact any more.
     pub fn entries(&self, bytes: &Bytes) -> Option<Vec<Entry>> {
         let (mut found, mut next) = (Vec::new(), LogId::new(self.span.term, self.span.first));
@@ -208,6 +213,12 @@ impl Plan {
     pub fn runs(&self, base: &Base) -> impl Iterator<Item = Run> {
         let (first, last) = (base.last.index.saturating_add(1), base.reach);
         self.runs.iter().filter_map(move |run| Some(Run { span: run.span.within(first, last)?, ..*run }))
+    }
+
+    /// Returns the runs of the log's last part that has no gap, whether or not a state leads to that part.
+    pub fn last_runs(&self) -> &[Run] {
+        let is_gap = |pair: &[Run]| pair[0].span.last + 1 != pair[1].span.first;
+        &self.runs[self.runs.windows(2).rposition(is_gap).map_or(0, |at| at + 1)..]
     }
 
     /// Returns the cluster's members as of `index`, which must be within the reach of a base.

@@ -1,4 +1,4 @@
-//! Lets the random tests be quick at a desk, and thorough in CI, which sets the variable `THOROUGH_TESTS`.
+//! Lets the random tests be quick as a rule, and thorough in `.ci/release`, which sets the variable `THOROUGH_TESTS`.
 
 /// Returns whether the tests run their longer series, and the planted bugs that show what a slow test can find.
 pub fn is_thorough() -> bool {

@@ -2,13 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_core::Context;
 use quorate_core::internal::{Condition, Fingerprint, ReadClosure, Setup, SharedDatabase};
 use quorate_core::node::testing::Scenario;
+use quorate_core::raft::Version;
 use quorate_core::replica::{Durable, Export, Import, Outcome, StateError, View};
 use quorate_core::typed::{Database, OnDisk, encode_checked};
 use serde::{Deserialize, Serialize};
@@ -123,12 +123,12 @@ impl SharedDatabase for Shared {
 }
 
 impl Setup for Shared {
-    fn due(&self, level: u64) -> Result<Range<usize>, String> {
-        let is_due = self.1.is_some_and(|it| it <= level) && !self.0.lock().unwrap().is_renamed;
-        Ok(0..is_due.into())
+    fn due(&self, version: Version) -> Result<Vec<usize>, String> {
+        let is_due = self.1.is_some_and(|it| it <= version.machine) && !self.0.lock().unwrap().is_renamed;
+        Ok(Vec::from_iter(is_due.then_some(0)))
     }
 
-    fn command(&self, _: usize) -> Option<Bytes> {
+    fn command(&self, _: usize, _: Version) -> Option<Bytes> {
         encode_checked(&Command::Rename).ok()
     }
 

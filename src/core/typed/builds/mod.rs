@@ -26,12 +26,14 @@ use super::cbor::decode_at;
 use super::unused::marks;
 use crate::replica::{Outline, Program, write_panic};
 
-/// Describes a program with the commands `C` and the state `M`.
-pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned>() -> Program {
+/// Describes a program with the commands `C`, the queries `Q` and the state `M`.
+pub(super) const fn program<C: Serialize + DeserializeOwned, Q: DeserializeOwned, M: DeserializeOwned>()
+-> Program {
     Program {
         check_state: |_| Ok(()),
         name: |_| None,
         outline: || Outline::new(names::of::<C>(), names::of::<M>()),
+        call_names: || [names::of::<C>(), names::of::<Q>()],
         check: |command, version| decode_at::<C>(command, version).map(drop),
         demands: |command, version| demands::of(&decode_at::<C>(command, version)?, command),
         skeleton: skeleton::of,

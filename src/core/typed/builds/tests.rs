@@ -131,7 +131,7 @@ fn pay(cents: u64, memo: Option<&str>) -> Command {
 fn new_names_and_wider_numbers_are_new_demands_but_data_is_not() {
     use Command::{Batch, Convert, Door, Label};
     let label = |key: &str| Label([(key.into(), key.into())].into());
-    let program = program::<Command, ()>();
+    let program = program::<Command, (), ()>();
     let cases = [
         (pay(1, Some("a")), pay(99, Some("bc")), false),
         (label("a"), label("b"), false),
@@ -154,7 +154,7 @@ fn new_names_and_wider_numbers_are_new_demands_but_data_is_not() {
 
 /// Returns the demands of `command` at a leader whose build has the commands `C`.
 fn demands_at<C: Serialize + DeserializeOwned>(command: impl Serialize + DeserializeOwned) -> Vec<u64> {
-    (program::<C, ()>().demands)(&encode_checked(&command).unwrap(), NEWEST).unwrap().all
+    (program::<C, (), ()>().demands)(&encode_checked(&command).unwrap(), NEWEST).unwrap().all
 }
 
 #[test]
@@ -239,9 +239,9 @@ fn outline_has_the_names_of_release_0_1_9() {
         _rows: u8,
     }
     let outlines = [
-        (program::<Currency, State>(), ["Euro", "Yen"].as_slice(), "rows"),
-        (program::<String, u8>(), &["a text"], "a number"),
-        (program::<bool, Vec<u8>>(), &["a bool"], "a list"),
+        (program::<Currency, (), State>(), ["Euro", "Yen"].as_slice(), "rows"),
+        (program::<String, (), u8>(), &["a text"], "a number"),
+        (program::<bool, (), Vec<u8>>(), &["a bool"], "a list"),
     ];
     for (program, commands, field) in outlines {
         assert_eq!((program.outline)(), Outline::new(commands, &[field]));
@@ -265,10 +265,14 @@ fn programs_conflict_only_without_any_common_name() {
         #[serde(alias = "Pay")]
         Charge,
     }
-    let conflict = |other: Program| (program::<Command, Currency>().outline)().conflict(&(other.outline)());
-    assert_eq!([program::<Renamed, ()>(), program::<Tagged, Currency>()].map(conflict), [None; 2]);
-    assert_eq!([program::<bool, ()>(), program::<Currency, ()>()].map(conflict), [Some("command"); 2]);
-    assert_eq!(conflict(program::<Command, u8>()), Some("field of the state"));
+    let conflict =
+        |other: Program| (program::<Command, (), Currency>().outline)().conflict(&(other.outline)());
+    assert_eq!([program::<Renamed, (), ()>(), program::<Tagged, (), Currency>()].map(conflict), [None; 2]);
+    assert_eq!(
+        [program::<bool, (), ()>(), program::<Currency, (), ()>()].map(conflict),
+        [Some("command"); 2]
+    );
+    assert_eq!(conflict(program::<Command, (), u8>()), Some("field of the state"));
 }
 
 #[test]
@@ -297,7 +301,7 @@ fn catch_all_variant_hides_a_new_variant_only_in_older_logs() {
     ] {
         assert_eq!(decode_checked::<Old>(&bytes).unwrap_err(), expected);
         assert_eq!(
-            [8, 9, 10].map(|it| (program::<Old, ()>().check)(&bytes, Version::new(it, 0)).is_ok()),
+            [8, 9, 10].map(|it| (program::<Old, (), ()>().check)(&bytes, Version::new(it, 0)).is_ok()),
             [true, true, false]
         );
     }

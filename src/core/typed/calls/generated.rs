@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::Interface;
+use crate::clerk::Freshness;
 use crate::clerk::{Call, CallError};
 use crate::replica::Key;
 
@@ -21,6 +22,17 @@ pub trait Caller<M: Interface>: Sized {
 
     /// Makes a linearizable read.
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Self::Output<T>;
+
+    /// Makes a read with the given `freshness`. A caller that has no state of its own makes a linearizable read.
+    fn call_local<T: 'static>(
+        self,
+        query: M::Query,
+        freshness: Freshness,
+        pick: Pick<M, T>,
+    ) -> Self::Output<T> {
+        let _ = freshness;
+        self.call_query(query, pick)
+    }
 }
 
 /// How a command is sent.
@@ -58,7 +70,7 @@ pub trait Unwrapped {
 /// Whatever can make the commands of the interface `M` too.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot make commands",
-    note = "make a command on `&node` or `&client`; `Watching` takes only queries"
+    note = "make a command on `&node` or `&client`; `Local` and `Watching` take only queries"
 )]
 pub trait Writer<M: Interface>: Caller<M> {
     /// Runs `command` exactly once.

@@ -303,7 +303,7 @@ fn other_decoders_read_marked_values() {
 /// A voter that can read the one may not be able to read the other.
 #[test]
 fn unused_and_used_field_have_other_demands_and_skeletons() {
-    let program = program::<User2, ()>();
+    let program = program::<User2, (), ()>();
     let [unused, used] = [3, 4].map(|retries| encode_checked(&User2 { retries, cents: 1 }).unwrap());
     let unmarked = marks::unmarked(&unused, |_| false);
     let demands = |bytes| (program.demands)(bytes, Version::new(CLUSTER_VERSION, 0)).unwrap().all;

@@ -20,6 +20,7 @@ thread_local! {
 const PROGRAM: Program = Program {
     check_state: |_| Ok(()),
     outline: Outline::default,
+    call_names: Default::default,
     check: |_, _| Ok(()),
     demands: |command, version| {
         DECODINGS.with_borrow_mut(|it| it.push(version.cluster));

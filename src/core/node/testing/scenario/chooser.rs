@@ -179,7 +179,7 @@ impl<'a> Chooser<'a> {
         loop {
             let line = match self.next_kind().filter(|_| Long::has_room(solo.snapshot_len))? {
                 _ if self.long.as_mut().is_some_and(Long::reloads) => Some(RELOAD),
-                (Kind::Time, point) => self.jump(point, Some(solo.state())),
+                (Kind::Time, point) => self.jump(point, solo.state().deadline()),
                 _ => self.command(&solo.referee, 0, Some(solo.state())).map(|it| Line::Write(NODE, it)),
             };
             if line.is_some() {
@@ -188,8 +188,8 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    fn jump(&mut self, point: u64, state: Option<&dyn State>) -> Option<Line> {
-        match (point % 4, state.and_then(State::deadline)) {
+    fn jump(&mut self, point: u64, deadline: Option<Millis>) -> Option<Line> {
+        match (point % 4, deadline) {
             (0, Some(_)) => Some(Line::Deadline),
             (1, Some(_)) => Some(Line::BeforeDeadline),
             _ => self.pick(&SKIPS).map(|it| Line::Skip(*it)),
@@ -208,7 +208,9 @@ impl<'a> Chooser<'a> {
             Kind::Write => Line::Write(node, self.command(&run.referee, build, run.state(Some(build)))?),
             Kind::Send => Line::Send(node, self.command(&run.referee, build, run.state(Some(build)))?),
             Kind::Read => Line::Read(node, self.pick(&run.build_of(node).observer.queries)?.clone()),
-            Kind::Time => self.jump(point, run.state(None))?,
+            Kind::Time => {
+                self.jump(point, run.state(None).and_then(State::deadline).or(run.referee.deadline.get()))?
+            }
             Kind::Network => {
                 let number = self.below(16) as usize;
                 Line::Fault(match (point % 5, number.checked_rem(cluster.flights().len())) {

@@ -198,7 +198,7 @@ impl Run {
     }
 
     fn jump(&mut self, line: &Line) {
-        let deadline = self.state(None).and_then(State::deadline);
+        let deadline = self.state(None).and_then(State::deadline).or(self.referee.deadline.get());
         if !self.referee.clock.borrow_mut().jump(line, deadline, self.cluster.now) {
             return;
         }
@@ -206,8 +206,11 @@ impl Run {
         self.cluster.run_for(1_000);
         let is_due = deadline.is_some_and(|it| it <= self.referee.clock.borrow().now());
         if let Some(leader) = self.cluster.leader().filter(|_| is_due) {
-            // The leader has no timer for that deadline yet. Any request makes it look again.
-            self.cluster.at(leader).begin_call(Call::Other(Request::Barrier));
+            // The leader has no timer for that deadline yet. Any request makes it look again, and for a database
+            // that rehearses any write.
+            let request =
+                if self.referee.deadline.get().is_some() { Request::MARKER } else { Request::Barrier };
+            self.cluster.at(leader).begin_call(Call::Other(request));
             self.cluster.run_for(2_000);
         }
         self.cluster.settle();

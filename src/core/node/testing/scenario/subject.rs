@@ -1,13 +1,15 @@
 //! The state machine that the nodes of a scenario run. It holds the user's state, and shows each change to the referee.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::build::{Saving, State};
 use super::host::referee;
 use super::referee::{Cause, Change, Doing, check_encoding};
-use crate::raft::NodeId;
+use crate::raft::{CLUSTER_VERSION, NodeId, Version};
+use crate::replica::timers::{EXPIRE, Timer, is_internal};
 use crate::replica::{
     Context, Durable, Export, Fingerprint, Hooks, Import, Rehearser, RestoreError, SharedDatabase,
     StateError, StateKind, StateMachine, Whole,
@@ -41,9 +43,10 @@ impl Subject {
     /// feature `level`.
     pub(super) fn lacks_migrations(&self, level: u64) -> bool {
         let Some(shared) = self.shared_side() else { return false };
-        let due = shared
-            .setup()
-            .map(|it| it.due(level).unwrap_or_else(|why| panic!("setup: node {}: {why}", self.node)));
+        let due = shared.setup().map(|it| {
+            it.due(Version::new(CLUSTER_VERSION, level))
+                .unwrap_or_else(|why| panic!("setup: node {}: {why}", self.node))
+        });
         due.is_some_and(|it| !it.is_empty())
     }
 
@@ -222,7 +225,11 @@ impl Rehearser for Subject {
             let rehearser = self.durable_mut().rehearser().expect("the database rehearses");
             rehearser.rehearse(change.context, command, reply, effects);
         });
-        check_encoding(command, &reply[start..]);
+        if !is_internal(command) {
+            check_encoding(command, &reply[start..]);
+        } else if reply.len() > start && !self.lacks_migrations(referee.level()) {
+            panic!("deadline: at node {}, {}", self.node, String::from_utf8_lossy(&reply[start..]));
+        }
         referee.check_schema(self, &change);
         self.rehearsed.push(change);
     }
@@ -232,5 +239,27 @@ impl Rehearser for Subject {
         let rehearser = self.durable_mut().rehearser().expect("the database rehearses");
         rehearser.replay(change.context, command, reply, effects);
         referee().note_effects(self, change);
+    }
+
+    fn has_timers(&mut self) -> bool {
+        self.durable_mut().rehearser().is_some_and(Rehearser::has_timers)
+    }
+
+    fn next_timer(&mut self, context: Context) -> Option<Timer> {
+        let referee = referee();
+        let context = referee.clock.borrow_mut().context(context);
+        let timer = self.durable_mut().rehearser()?.next_timer(context);
+        referee.deadline.set(timer.filter(|it| it.command == EXPIRE).map(|it| it.at));
+        let at = referee.clock.borrow().timestamp_of(timer?.at)?;
+        Some(Timer { at, ..timer? })
+    }
+
+    fn note_outage(&mut self, context: Context, gap_ms: Millis) {
+        let referee = referee();
+        let before = referee.clock.borrow().time_of(context.unix_ms.saturating_sub(gap_ms));
+        let context = referee.clock.borrow_mut().context(context);
+        if let Some(rehearser) = self.durable_mut().rehearser() {
+            rehearser.note_outage(context, context.unix_ms - before);
+        }
     }
 }

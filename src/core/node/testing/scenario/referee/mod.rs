@@ -29,6 +29,7 @@ use super::subject::Subject;
 use crate::node::testing::notation::show;
 use crate::node::testing::observation::{CAUSES, Observation, drain};
 use crate::raft::{LogIndex, NodeId};
+use crate::replica::timers::{AFTER_OUTAGE, EXPIRE};
 use crate::replica::{Context, Fingerprint};
 use crate::time::Millis;
 use crate::typed;
@@ -56,7 +57,12 @@ impl Change {
     /// Returns the change that `command` makes, with the scenario's time in place of that in `context`.
     pub(super) fn of_command(context: Context, command: &[u8]) -> Self {
         let context = host::referee().clock.borrow_mut().context(context);
-        Self { context, cause: Cause::Command(Bytes::copy_from_slice(command)) }
+        let cause = match command {
+            EXPIRE => Cause::Expiry(0),
+            AFTER_OUTAGE => Cause::Outage(0),
+            _ => Cause::Command(Bytes::copy_from_slice(command)),
+        };
+        Self { context, cause }
     }
 
     const fn position(&self) -> Position {
@@ -82,6 +88,7 @@ impl Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cause {
+            Cause::Outage(0) => f.write_str("the outage"),
             Cause::Outage(gap_ms) => write!(f, "the outage of {gap_ms} ms"),
             Cause::Expiry(_) => write!(f, "the expiry at {} ms", self.context.unix_ms),
             Cause::Command(command) => write!(f, "the command {}", show(command)),
@@ -127,6 +134,8 @@ pub(super) struct Referee {
     pub(super) is_slow: bool,
     pub(super) depth: Cell<Depth>,
     pub(super) clock: RefCell<Clock>,
+    /// The next deadline of a database that rehearses, as its leader has last found it.
+    pub(super) deadline: Cell<Option<Millis>>,
     pub(super) stopwatch: RefCell<Option<Stopwatch>>,
     /// The build of each node. A node without an entry has the first build.
     pub(super) installed: RefCell<BTreeMap<NodeId, usize>>,

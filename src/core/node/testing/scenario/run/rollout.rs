@@ -25,7 +25,7 @@ impl Run {
         let builds = &self.referee.builds;
         let [old, new] = [0, 1].map(|at| builds[at].outage_level.is_some_and(|it| it <= builds[0].level));
         assert!(
-            old == new,
+            old == new || builds[0].storage.is_some(),
             "upgrade: only one of the builds calls after_outage before the upgrade, so their states would differ. Give a new \
              after_outage a level above {}, and never remove an old one.",
             builds[0].level
@@ -65,8 +65,9 @@ impl Run {
         self.calm();
         let shared = self.cluster.state(node).shared_side();
         let Some(setup) = shared.as_ref().and_then(|it| it.setup()) else { return };
-        for at in setup.due(key.1).unwrap_or_else(|why| panic!("setup: node {node}: {why}")) {
-            let command = setup.command(at).expect("the migration is due");
+        let version = Version::new(CLUSTER_VERSION, key.1);
+        for at in setup.due(version).unwrap_or_else(|why| panic!("setup: node {node}: {why}")) {
+            let command = setup.command(at, version).expect("the migration is due");
             let result = self.cluster.at(node).call(Call::WriteUntilKnown(command));
             self.cluster.assert_none_has_halted();
             let outcome =

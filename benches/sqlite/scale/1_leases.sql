@@ -1,0 +1,2 @@
+CREATE TABLE leases (id INTEGER PRIMARY KEY, owner TEXT NOT NULL, until INTEGER NOT NULL);
+CREATE INDEX ends ON leases (until);

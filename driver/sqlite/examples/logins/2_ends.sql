@@ -1,0 +1,1 @@
+CREATE INDEX ends ON sessions (until);

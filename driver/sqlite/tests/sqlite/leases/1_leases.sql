@@ -1,0 +1,3 @@
+CREATE TABLE leases (name TEXT PRIMARY KEY, until INTEGER NOT NULL);
+CREATE INDEX ends ON leases (until);
+CREATE TABLE events (number INTEGER PRIMARY KEY, what TEXT NOT NULL);

@@ -1,0 +1,2 @@
+-- quorate level 1
+CREATE UNIQUE INDEX owners ON tokens (user);

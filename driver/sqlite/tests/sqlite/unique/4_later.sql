@@ -1,0 +1,2 @@
+-- This file waits for the one before it.
+CREATE TABLE later (a);
