@@ -5,6 +5,7 @@ The first is the example of quorate-sqlite, and the second a program whose state
 
 import json
 import sqlite3
+import subprocess
 import sys
 import tempfile
 from contextlib import closing
@@ -46,6 +47,8 @@ def move_in(cluster, node):
 
 def reach_the_data(cluster, other_program):
     assert cluster.insist("sql", "SELECT NULL a, x'01ff' b, 0.5 c") == "a     b        c\nNULL  x'01ff'  0.5\n"
+    infinite = json.loads(cluster.insist("sql", "SELECT 1e999, -1e999", "--json"))
+    assert infinite[0]["rows"] == [[float("inf"), float("-inf")]]
     assert "add --write" in cluster.run("sql", "DELETE FROM sessions", code=3)
     assert "no such table" in cluster.run("sql", "DELETE FROM sessions; DELETE FROM missing", "--write", code=3)
     endless = "WITH n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT zeroblob(1 << 20) FROM n"
@@ -80,9 +83,28 @@ def undo_a_mistake(cluster, node):
         cluster.run("recover", "1", "2", "3", *point, "--into", directory, *node, "--yes")
         cluster.start(1, directory)
         assert users(cluster) == ["ann", "bob", "cat"]
+        cluster.insist("backup", f"{directory}.sqlite", "--plain")
         cluster.kill(1)
     early = cluster.run("recover", "1", "--until", lines[0]["index"], "--backup", "saved", code=2)
     assert "cannot be rebuilt" in early
+
+
+def send_lost_rows_back(cluster):
+    for it in (1, 2, 3):
+        cluster.start(it)
+    cluster.await_ready(1, 2, 3)
+    cluster.insist("log-in", "dan", 3_600_000)
+    dump = ["sqlite3", cluster.root / "by-time.sqlite", ".mode insert sessions", "SELECT * FROM sessions"]
+    rows = subprocess.check_output(dump, text=True)
+
+    def send():
+        """An election may disturb the write. A second one fails at the primary key, and changes nothing."""
+        cluster.attempt("sql", "-", "--write", text=rows)
+        return len(users(cluster)) > 1
+
+    wait_for("the lost rows", send)
+    assert users(cluster) == ["ann", "bob", "cat", "dan"]
+    cluster.kill(1, 2, 3)
 
 
 def cure_a_migration(cluster, node):
@@ -106,6 +128,7 @@ def main(logins, operated):
             move_in(cluster, node)
             reach_the_data(cluster, Path(operated).resolve())
             undo_a_mistake(cluster, node)
+            send_lost_rows_back(cluster)
             cure_a_migration(cluster, node)
         finally:
             cluster.kill(*cluster.processes)

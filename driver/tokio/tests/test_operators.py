@@ -53,9 +53,9 @@ class Cluster:
             self.processes[name].kill()
             self.processes[name].wait()
 
-    def attempt(self, *arguments):
+    def attempt(self, *arguments, text=None):
         command = [self.program, *map(str, arguments)]
-        options = {"env": self.variables, "cwd": self.root, "timeout": PATIENCE}
+        options = {"env": self.variables, "cwd": self.root, "timeout": PATIENCE, "input": text}
         return subprocess.run(command, capture_output=True, text=True, check=False, **options)
 
     def run(self, *arguments, code=0):

@@ -108,8 +108,8 @@ impl<S: StateMachine + Durable> Recovery<S> {
             && index > end
         {
             return Err(invalid(format!(
-                "nothing was written: the logs end at index {end}; name an earlier point, or add \
-                                        the directories of the other nodes"
+                "nothing was written: the logs end at index {end}; name an earlier point, or add the directories \
+                 of the other nodes"
             )));
         }
         let DatabaseLog { paths, salvage: Salvage { inputs, plan }, mut left_out } = log;

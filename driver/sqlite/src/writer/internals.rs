@@ -60,10 +60,10 @@ impl<A: App> Writer<A> {
                 _ => None,
             };
             self.timers.follow(context.unix_ms, trouble.as_deref());
-            // An error may have no text, and must still give a reply.
-            reply.extend(
-                result.err().map(|it| trouble.unwrap_or(format!("{it}."))).unwrap_or_default().bytes(),
-            );
+            if let Err(error) = result {
+                // An empty reply means success, and an error may have no text.
+                reply.extend(trouble.unwrap_or_else(|| format!("{error}.")).bytes());
+            }
         }
         self.follow_internal(command, &reply[start..]);
         Ok(())

@@ -26,7 +26,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `mod.rs` | the trait that a database implements |
-//! | `jobs.rs` | the replica's side: when a job is due, and what follows from its result |
+//! | `jobs.rs`, `jobs/results.rs` | the replica's side: when a job is due, and what follows from its result |
 //! | `batch.rs` | the job that runs queries, applies entries, commits and syncs |
 //! | `readers.rs` | the jobs that run queries beside the batches |
 //! | `shared.rs` | what a database may offer beside its batches: scrubs, fingerprints and closures |
