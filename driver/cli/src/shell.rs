@@ -86,7 +86,12 @@ pub fn exit_code(done: Result<(), Failure>) -> u8 {
 
 /// Returns the prefix of error messages: the program's name and a colon.
 pub fn own_name() -> String {
-    format!("{}:", NAME.get().map_or("quorate", String::as_str))
+    format!("{}:", program_name())
+}
+
+/// Returns the name by which this program was called.
+pub fn program_name() -> &'static str {
+    NAME.get().map_or("quorate", String::as_str)
 }
 
 /// Replaces control characters with `?`, so that untrusted text, such as a stored address, prints on a single

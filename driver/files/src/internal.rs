@@ -1,5 +1,6 @@
 //! What only the other crates of Quorate use. Any release may change it, so those crates pin this crate's exact version.
 
+pub use crate::advice::{advice, advise_subcommands};
 pub use crate::busy_poll::BusyPoll;
 pub use crate::layout::{DATABASE_FOLDER, LOG_FOLDER, has_log, log_folder};
 pub use crate::panics::{naming_entry, panic_message, run_task, without_entry};

@@ -74,6 +74,7 @@
 //! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
 //! | `recovery` | founds a new cluster from the directories of stopped nodes |
 //! | `clock` | a clock that keeps running while the machine is suspended |
+//! | `advice` | knows whether messages should name the commands of a command line |
 //! | `supervisor` | times the user's code, and catches the panics of queries |
 //! | `sys` | the system calls that differ between Linux, other Unix systems and Windows |
 #![forbid(unsafe_code)]
@@ -81,6 +82,7 @@
 #[doc(hidden)]
 pub mod internal;
 
+mod advice;
 mod busy_poll;
 mod descriptors;
 mod direct;

@@ -14,6 +14,7 @@ use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{LogId, LogIndex, NodeId};
 use quorate_core::replica::{Durable, NoRestorer, StateMachine};
+use quorate_files::internal::advice;
 use quorate_files::internal::log_folder;
 use quorate_files::internal::recovery::{
     Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, found_from_database,
@@ -106,7 +107,7 @@ impl RecoveryReport {
         text.extend(left_out.iter().flat_map(|it| &it.notes).map(|why| format!("left out: {why}\n\n")));
         text += &format!("The result ends with index {last_index}.\n{verdict}");
         if loss == Loss::Known {
-            text += "\nCallers of write_once need new sessions.";
+            text += advice().choose("", "\nCallers of write_once need new sessions.");
         }
         text.extend(dissent);
         Self { last_index, loss, text }
@@ -364,7 +365,7 @@ fn scan(paths: &[PathBuf], database: Option<(u128, LogId)>) -> Result<(Salvage, 
         }
         scans.iter_mut().for_each(|it| it.start_from_database(last));
     }
-    Ok((Salvage::new(inputs, scans, "Recovery::read")?, left_out))
+    Ok((Salvage::new(inputs, scans, &advice().name("recover", "Recovery::read"))?, left_out))
 }
 
 fn no_state(found: &str) -> RecoveryError {

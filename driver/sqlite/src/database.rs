@@ -186,8 +186,10 @@ impl<A: App> Sqlite<A> {
             ),
             Err(Obstacle::Mismatch(Mismatch::Data(why))) => {
                 let damage = format!(
-                    "{} has another effect here than at the leader: {why}; if several nodes say so, call align_states at the leader",
-                    place()
+                    "{} has another effect here than at the leader: {why}; if several nodes say so, {}",
+                    place(),
+                    quorate_files::internal::advice()
+                        .step("align LEADER --yes", "align_states at the leader")
                 );
                 return Err(
                     CannotApply(self.opened()?.readers.source.checksums.report(damage).to_string()).into()

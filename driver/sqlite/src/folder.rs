@@ -22,7 +22,7 @@ use crate::{App, Migration, lock};
 
 /// The advice for a database whose import has not found out which migrations it has.
 pub(crate) const NAME_THE_LAST: &str = "import the file with the name of the last migration that has run on it, or with \
-                                        `none`: --migrated-through on the command line, or Sqlite::export_migrated_file";
+                                        `none`: --migrated-through NAME on the command line, or Sqlite::export_migrated_file";
 
 /// What `#[calls]` tells the crate about the migrations of `A`.
 #[derive(Debug)]

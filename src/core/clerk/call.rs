@@ -243,7 +243,7 @@ impl fmt::Display for CallError {
                 "the upgrade is in the log, but it is not known to be applied at {members}; keep this build on all \
                  nodes, let them run and catch up, then repeat the upgrade"
             ),
-            Self::NotAligned(why) => write!(f, "{why}, then call align_states again"),
+            Self::NotAligned(why) => write!(f, "{why}, then align the states again"),
             Self::Denied(why) | Self::OtherCluster(why) => write!(f, "not done: {why}"),
             Self::Unreachable(why) => write!(f, "not done: no node can be reached: {why}"),
             Self::Refused(why) => write!(f, "not done: {why}"),

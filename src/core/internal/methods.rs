@@ -196,6 +196,7 @@ expose! {
     impl EmbeddedMethods<S: StateMachine, T> for Embedded<S, T> {
         fn abandon_write(self: &mut Self);
         fn admit(self: &mut Self, tag: T, freshness: Freshness, waited: Micros);
+        fn advise(self: &mut Self, advice: super::Advice);
         fn await_founding_call(self: &mut Self);
         fn awaits_upgrades(self: &Self) -> bool;
         fn confirmation(self: &Self) -> Option<Confirmation>;
@@ -210,6 +211,10 @@ expose! {
 
     impl ClientConfigMethods for crate::remote::Config {
         fn validate(self: &Self) -> Result<(), crate::raft::ConfigError>;
+    }
+
+    impl AccessMethods<C, Q> for crate::remote::Access<C, Q> {
+        fn has_admin(self: &Self) -> bool;
     }
 
     impl DoorMethods for Door {

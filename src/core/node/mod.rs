@@ -107,7 +107,7 @@ mod lifecycle;
 pub(crate) mod metrics;
 mod network;
 mod notices;
-mod options;
+pub(crate) mod options;
 mod outbox;
 pub(crate) mod redis;
 mod repair;

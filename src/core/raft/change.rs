@@ -264,8 +264,10 @@ impl ChangeRefused {
     }
 }
 
+/// The alternate form `{:#}` is for a reader who cannot force a change.
 impl fmt::Display for ChangeRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let force = if f.alternate() { "" } else { ", or force it" };
         match self {
             Self::UnderWay { index: 0 } => {
                 f.write_str("the configuration is joint; leave it, then try again")
@@ -291,11 +293,11 @@ impl fmt::Display for ChangeRefused {
                 "node {node} has the log up to index {matched} of {last}, {bytes} bytes behind; \
                  try again when it has caught up"
             ),
-            Self::Unreachable(id) => write!(f, "node {id} cannot be reached; start it first, or force it"),
+            Self::Unreachable(id) => write!(f, "node {id} cannot be reached; start it first{force}"),
             Self::CouldNotCommit { reachable, needed } => write!(
                 f,
                 "it could not commit: only {reachable} of the voters can be reached, but {needed} \
-                 are needed; start or remove the others first, or force it"
+                 are needed; start or remove the others first{force}"
             ),
         }
     }

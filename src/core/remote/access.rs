@@ -77,6 +77,10 @@ impl<C, Q> Access<C, Q> {
         self.takes_tokens
     }
 
+    pub(crate) const fn has_admin(&self) -> bool {
+        !self.admin_tokens.is_empty()
+    }
+
     fn with_all_rights(self) -> Self {
         self.commands(|_, _| true).queries(|_, _| true)
     }

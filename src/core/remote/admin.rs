@@ -17,7 +17,7 @@ use crate::clerk::CallError;
 use crate::node::Status;
 use crate::node::embedded::Health;
 use crate::raft::{LogIndex, NodeId, Role, Term};
-use crate::replica::Outcome;
+use crate::replica::{Outcome, Refused};
 use crate::typed;
 
 /// An administrator's request. Unless a variant says otherwise, its reply is the CBOR of a `bool`, which is `false` if the
@@ -101,6 +101,8 @@ impl From<CallError> for OrderError {
         let text = match error {
             // The usual advice is meant for a write.
             CallError::Undetermined => "it is unknown whether it was done; it is safe to repeat".into(),
+            // No order forces a change.
+            CallError::Refused(Refused::Change(why)) => format!("not done: {why:#}"),
             _ => format!("{error}"),
         };
         Self { may_have_run: error.may_have_run(), text }

@@ -16,10 +16,10 @@ use quorate_tls::internal::stream::Stream;
 use quorate_tls::internal::wire::Tls;
 use serde::de::DeserializeOwned;
 
-use super::show::{for_operator, progress};
+use super::show::progress;
 use crate::arguments::Arguments;
 use crate::flags::{self, Usage};
-use crate::shell::{Failure, NOT_DONE, NOT_KNOWN};
+use crate::shell::{Failure, NOT_DONE, NOT_KNOWN, printable};
 use crate::text;
 
 const FLAGS: [&str; 6] =
@@ -150,7 +150,7 @@ impl Doors {
             if let Some((_, node)) = ranked.into_iter().rev().max_by(|one, other| one.0.cmp(&other.0)) {
                 return Ok(node);
             } else if !may_pass || Instant::now() >= end {
-                return Err(Failure::not_done(for_operator(&format!("not done: {}", reasons.join("; ")))));
+                return Err(Failure::not_done(printable(&format!("not done: {}", reasons.join("; ")))));
             }
             thread::sleep(PAUSE);
         }
@@ -228,7 +228,7 @@ impl Node {
             Err(OrderError { may_have_run: true, text: format!("the connection was lost: {error}") })
         });
         result.map_err(|error| {
-            let text = for_operator(&format!("{}: {}", self.link.address, error.text));
+            let text = printable(&format!("{}: {}", self.link.address, error.text));
             if error.may_have_run && has_effect {
                 let advice = match order {
                     Order::Sql { .. } => "look at the rows before you repeat the SQL",

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tempfile::TempDir;
 
 use super::kind::{Kind, Tools, directories};
-use super::show::{progress, tell, with_subcommands};
+use super::show::{progress, tell};
 use super::{parse, unusable};
 use crate::arguments::Arguments;
 use crate::flags::{self, Usage};
@@ -238,7 +238,6 @@ pub(super) fn recover<S: StateMachine>(parser: Parser, kind: &Kind<S>) -> Result
     let report = recovery.report().clone();
     let loss = Some(format!("{:?}", report.loss).to_lowercase());
     let found = Founded { written: founder.is_some(), last_index: report.last_index, loss };
-    let report = with_subcommands(&report.to_string());
     let Some(founder) = founder else {
         let changes = if kind.database.is_some() { "No node was made." } else { "Nothing was written." };
         tell(&arguments, &found, &format!("{report}\n\n{changes}"));

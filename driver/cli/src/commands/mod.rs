@@ -60,6 +60,8 @@ For SQLite:
 /// Runs the subcommand that the program's first argument names, and exits the process. Returns at once if that argument is none
 /// of these subcommands. Call this first in `main`. `M` is the type that you pass to `start`.
 ///
+/// The advice in the logs and the health of this process's nodes then names these subcommands instead of methods.
+///
 /// `help`, `--help` and `-h` print `own_commands`, which describes the program's own subcommands, and then list the others.
 pub fn mount<M: Model>(own_commands: &str) {
     mount_kind::<Typed<M>>(own_commands, Kind::in_memory());
@@ -74,6 +76,7 @@ pub fn mount_on_disk<B: FromDirectory>(own_commands: &str) {
 fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
     let mut words = std::env::args_os();
     shell::name_program(&words.next().unwrap_or_default());
+    quorate_files::internal::advise_subcommands(shell::program_name().into());
     let (command, parser) = (words.next().unwrap_or_default(), Parser::from_args(words));
     let own = &StateOutline::of::<S>(kind.database.is_some());
     let done = match (command.to_str().unwrap_or_default(), &kind.database) {
@@ -100,10 +103,7 @@ fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
         }
         _ => return,
     };
-    let done = done.and_then(|()| shell::check_output()).map_err(|failure| {
-        let (code, text) = failure.into_parts();
-        Failure::Failed { code, text: show::with_subcommands(&text) }
-    });
+    let done = done.and_then(|()| shell::check_output());
     std::process::exit(shell::exit_code(done).into());
 }
 

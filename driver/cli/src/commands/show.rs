@@ -8,42 +8,7 @@ use serde::Serialize;
 
 use crate::arguments::Arguments;
 use crate::json::quoted;
-use crate::shell::{named, printable, say};
-
-/// The library's advice names methods. These are the subcommands that call them.
-const ADVICE: &[(&str, &str)] = &[
-    ("call Handle::upgrade", "run 'quorate upgrade --yes'"),
-    ("call Handle::found", "run 'quorate init'"),
-    ("each node's state with backup_local", "each node's state with 'quorate backup --stale'"),
-    ("call transfer_leadership and align_states at the node", "run 'quorate align' for the node"),
-    ("call align_states again", "run this command again"),
-    ("call Handle::change_members with MemberChange::Readdress", "run 'quorate member move'"),
-    ("call Handle::add_learner(", "run 'quorate member add' for ("),
-    ("Handle::add_learner(", "'quorate member add' for ("),
-    (" and promote at any member", " and then 'quorate member promote'"),
-    ("then promote(", "then 'quorate member promote' for ("),
-    ("Handle::remove(", "'quorate member remove' for ("),
-    ("call restore with a backup from Handle::backup or backup_local", "run 'quorate restore' with a backup"),
-    ("for a state in memory call recover", "run 'quorate recover'"),
-    ("take a backup with backup_local", "run 'quorate backup --stale'"),
-    ("run Recovery::read on", "run 'quorate recover' on"),
-    ("use Recovery::read_on_disk", "use the program of that node"),
-    ("with the argument backup", "with --backup"),
-    (" on the command line, or Sqlite::export_migrated_file", " NAME"),
-    (", with History::seek", ", with --until"),
-    (", or force it", ""),
-    ("\nCallers of write_once need new sessions.", ""),
-];
-
-/// Returns a message of the library with advice that an operator can follow.
-pub(super) fn with_subcommands(text: &str) -> String {
-    ADVICE.iter().fold(text.into(), |text, (method, command)| text.replace(method, &named(command)))
-}
-
-/// Like [`with_subcommands`], but returns one line, for a sentence of a node.
-pub(super) fn for_operator(text: &str) -> String {
-    with_subcommands(&printable(text))
-}
+use crate::shell::{printable, say};
 
 /// Prints `value` as one line of JSON if the command line has `--json`, and `text` otherwise.
 pub(super) fn tell(arguments: &Arguments, value: &impl Serialize, text: &str) {

@@ -8,7 +8,7 @@ use quorate_core::remote::Report;
 use serde::Serialize;
 
 use super::doors::{Absence, Doors, Node, refuse_several_clusters};
-use super::show::{for_operator, table, tell};
+use super::show::{table, tell};
 use crate::arguments::Arguments;
 use crate::flags::Usage;
 use crate::shell::{Failure, printable};
@@ -62,7 +62,7 @@ fn row(cells: &[&dyn ToString]) -> Vec<String> {
 
 /// Returns a line for each warning of the node.
 fn warnings(report: &Report) -> String {
-    report.warnings.iter().map(|it| format!("node {} warns: {}\n", report.id, for_operator(it))).collect()
+    report.warnings.iter().map(|it| format!("node {} warns: {}\n", report.id, printable(it))).collect()
 }
 
 pub(super) fn status(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
@@ -76,10 +76,10 @@ pub(super) fn status(parser: Parser, own: &StateOutline) -> Result<(), Failure> 
     let mut notes = String::new();
     for Entry { door, node, error, .. } in &entries {
         let Some(it) = node else {
-            rows.push(row(&[door, &for_operator(error.unwrap_or_default())]));
+            rows.push(row(&[door, &printable(error.unwrap_or_default())]));
             continue;
         };
-        let ready = it.not_ready.as_ref().map_or("yes".into(), |why| format!("no: {}", for_operator(why)));
+        let ready = it.not_ready.as_ref().map_or("yes".into(), |why| format!("no: {}", printable(why)));
         rows.push(row(&[
             door,
             &it.id,
@@ -127,12 +127,12 @@ pub(super) fn health(parser: Parser, own: &StateOutline) -> Result<(), Failure> 
     let (mut text, mut is_well) = (String::new(), false);
     for Entry { door, node, error, .. } in &entries {
         let Some(report) = node else {
-            text += &format!("{door}: {}\n", for_operator(error.unwrap_or_default()));
+            text += &format!("{door}: {}\n", printable(error.unwrap_or_default()));
             continue;
         };
         let objection = if asks_to_stop { &report.needed } else { &report.not_ready };
         is_well |= objection.is_none();
-        let verdict = objection.as_ref().map_or(yes.into(), |why| format!("{no}: {}", for_operator(why)));
+        let verdict = objection.as_ref().map_or(yes.into(), |why| format!("{no}: {}", printable(why)));
         text += &format!("node {} {verdict}\n{}", report.id, warnings(report));
     }
     tell(&arguments, &entries, &text);

@@ -94,7 +94,8 @@ impl From<RecoveryError> for io::Error {
             }
             RecoveryError::Disk(text) => Self::other(text),
             RecoveryError::Entry(_) => {
-                Self::new(io::ErrorKind::InvalidInput, format!("{error}, with History::seek"))
+                let means = crate::advice::advice().choose("--until", "History::seek");
+                Self::new(io::ErrorKind::InvalidInput, format!("{error}, with {means}"))
             }
         }
     }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use quorate_core::internal::{Listed, Listing, Survivor};
 use quorate_core::raft::{LogId, LogIndex};
 use quorate_core::replica::{Durable, RestoreError, StateError, StateMachine};
+use quorate_files::internal::advice;
 use quorate_files::internal::log_folder;
 use quorate_files::internal::recovery::{Input, RecoveryError, Salvage, Until, backup_file, replay_until};
 use quorate_files::{Files, LockError};
@@ -116,7 +117,7 @@ impl<S: StateMachine + Durable> Recovery<S> {
         let (cluster, mut scans) =
             (plan.directories[0].identity.cluster.unwrap_or_default(), plan.directories);
         scans.iter_mut().for_each(|it| it.start_from_database(last));
-        let salvage = Salvage::new(inputs, scans, "Recovery::read")?;
+        let salvage = Salvage::new(inputs, scans, &advice().name("recover", "Recovery::read"))?;
 
         let load = file.map(|path| {
             move |push: &mut dyn FnMut(&[u8]) -> Result<(), RestoreError>| -> Result<(), StateError> {
@@ -131,9 +132,10 @@ impl<S: StateMachine + Durable> Recovery<S> {
                 range.map_or("no entries".into(), |it| format!("the entries {} to {}", it.start(), it.end()));
             let state = backup
                 .map_or("no backup was named".into(), |_| format!("the backup has the index {}", last.index));
+            let means = advice().choose("--backup", "the argument backup");
             return Err(invalid(format!(
                 "the state at that point cannot be rebuilt, and nothing was written: the logs have {entries}, and {state}; \
-                 name a backup from before that point and within those entries, with the argument backup. If there is \
+                 name a backup from before that point and within those entries, with {means}. If there is \
                  none, restore the last backup before that point; Config::history keeps more of the log"
             )));
         };

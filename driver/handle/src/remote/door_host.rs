@@ -6,6 +6,7 @@ use std::task::Waker;
 use std::{fmt, io};
 
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::Advice;
 use quorate_core::internal::methods::*;
 use quorate_core::remote::Access;
 use quorate_core::remote::{Action, Door};
@@ -18,6 +19,9 @@ use crate::doors::Answer;
 use crate::driver::{Driver, Guest, Machine, Sockets};
 use crate::exposure::Exposure;
 use crate::shared::Shared;
+
+/// The advice for an administrator whose command line is in another program, of which the node does not know the name.
+const OTHER_PROGRAM: Advice = Advice::Subcommands("PROGRAM");
 
 /// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
 pub struct DoorHost {
@@ -53,6 +57,9 @@ impl DoorHost {
         };
         if node.permit.check_door(port, access.takes_tokens()).map_err(refuse)? {
             node.mailbox.tell(Machine::await_founding_call);
+        }
+        if access.has_admin() && quorate_files::internal::advice() == Advice::Methods {
+            node.mailbox.tell(|machine| machine.advise(OTHER_PROGRAM));
         }
         let mut door =
             Door::new::<S>(&node.doors.cluster, node.doors.max_command, access, quorate_files::SUPERVISOR);

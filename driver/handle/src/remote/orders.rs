@@ -210,7 +210,8 @@ async fn run_sql<S: StateMachine, D: Driver>(
         let reply = on_thread::<D, _>("quorate-sql", move || Ok(database.query_sql(context, &text))).await;
         return reply.map_err(|error| OrderError::not_done(format!("not done: {error}")))?.ok_or_else(no_sql);
     } else if !has_effects(version) {
-        return Err(OrderError::not_done("not done: the cluster is not upgraded yet; call Handle::upgrade"));
+        let text = "not done: the cluster is not upgraded yet; run the command 'upgrade --yes' first";
+        return Err(OrderError::not_done(text));
     }
     // Without a session the command is sent only once, and a leader takes it even after a migration has failed.
     let command = database.sql_command(&text).ok_or_else(no_sql)?;

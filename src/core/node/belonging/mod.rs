@@ -188,6 +188,11 @@ impl Belonging {
         earliest([self.applying.due_at, self.leading.due_at, self.standing.wake_at()])
     }
 
+    /// Words the further messages of the node's side for a reader with other means.
+    pub(super) fn advise(&mut self, advice: super::options::Advice) {
+        self.standing.advise(advice);
+    }
+
     /// Starts the node's side with the settings, which cannot change once the directory has been read.
     pub(super) fn fix_settings(&mut self, node: &Situation) {
         self.standing = Standing::new(Settings::new(&node.config, &node.options));

@@ -115,6 +115,10 @@ impl Standing {
         &self.settings
     }
 
+    pub(super) fn advise(&mut self, advice: crate::node::options::Advice) {
+        Arc::make_mut(&mut self.settings).advice = advice;
+    }
+
     /// Records files of an earlier disk, and the cluster that they name. Such a node founds no empty cluster.
     pub(in crate::node) fn remember(&mut self, home: Option<u64>, is_in_database: bool) {
         self.past.has_old_files = true;

@@ -10,6 +10,7 @@ use super::local::INTERVAL;
 use super::{Embedded, Stage};
 use crate::node::lifecycle::upgrade;
 use crate::node::metrics::{self, Page};
+use crate::node::options::Advice;
 use crate::node::{Diagnosis, Event, Vitals};
 use crate::raft::{LogIndex, Version};
 use crate::replica::{Catalog, StateMachine};
@@ -126,6 +127,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
     }
 
+    /// Words the advice in all further messages for a reader with these means.
+    pub(crate) fn advise(&mut self, advice: Advice) {
+        self.node.situation.options.advice = advice;
+        self.node.belonging.advise(advice);
+    }
+
     fn hindrance(&self) -> Option<&'static str> {
         let replica = self.node.replica().filter(|_| self.node.leader().is_some())?;
         let is_behind = |at: Micros| self.now.mono - at > 2 * INTERVAL && replica.raft().receives_snapshot();
@@ -143,15 +150,19 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns the node's condition as of its last step.
     pub fn health(&self) -> Health {
         let (node, since) = (&self.node, |at| Duration::from_micros(self.now.mono.saturating_sub(at)));
-        let moved = node.belonging.outdated_address(node.scene()).map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
-                 Handle::change_members with MemberChange::Readdress"));
+        let advice = node.situation.options.advice;
+        let moved = node.belonging.outdated_address(node.scene()).map(|at| {
+            let moving = advice.moving(node.situation.id());
+            format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, {moving}")
+        });
         let repair = node
             .belonging
             .led_repair(node.scene())
             .map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
         let plain = self.accepts_plain_peers.then(|| super::plain::WARNING.into());
         let upgrade = upgrade::due_upgrade(node.scene()).map(|it| {
-            format!("all members support version {it}; once you need no way back to the earlier build, call Handle::upgrade")
+            let upgrading = advice.upgrading();
+            format!("all members support version {it}; once you need no way back to the earlier build, {upgrading}")
         });
         let status = node.status_without_state();
         let diagnosis = Diagnosis::new(&status, node.reports(), node.files.looks_full(node.scene()));

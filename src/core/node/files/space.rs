@@ -171,7 +171,8 @@ impl<S: StateMachine> Files<S> {
 
     pub(in crate::node) fn ailment(&self, scene: Scene<'_, S>) -> Option<Ailment> {
         if self.space.lacks_directory {
-            return Some(Ailment::NoDirectory(!scene.node.has_database || self.shared_database().is_some()));
+            let can_refill = !scene.node.has_database || self.shared_database().is_some();
+            return Some(Ailment::NoDirectory { can_refill, advice: scene.node.options.advice });
         }
         if self.space.lacks_database {
             return Some(Ailment::NoDatabase);

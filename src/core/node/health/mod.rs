@@ -14,6 +14,7 @@ mod vitals;
 
 use core::fmt;
 
+use crate::node::options::Advice;
 use crate::time::Micros;
 
 pub use self::diagnosis::{Diagnosis, Obstacle};
@@ -25,8 +26,11 @@ pub(super) use self::vitals::Watch;
 /// begins with the node.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ailment {
-    /// Holds whether the node can write all its data again. It cannot with most databases.
-    NoDirectory(bool),
+    NoDirectory {
+        /// Whether the node can write all its data again. It cannot with most databases.
+        can_refill: bool,
+        advice: Advice,
+    },
     NoDatabase,
     Refilling,
     NoDescriptors,
@@ -41,7 +45,7 @@ impl Ailment {
     /// Returns the reason for a readiness probe, and the log line for the end of the ailment.
     pub(super) const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::NoDirectory(_) => ("its data directory is missing", "the data directory is back"),
+            Self::NoDirectory { .. } => ("its data directory is missing", "the data directory is back"),
             Self::NoDatabase => {
                 ("the files of its database are missing", "the files of the database are back")
             }
@@ -61,10 +65,10 @@ impl Ailment {
 impl fmt::Display for Ailment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoDirectory(can_refill) => {
+            Self::NoDirectory { can_refill, advice } => {
                 let other_way = match can_refill {
-                    true => "create it again, empty, and wait until the node has written its files and is ready",
-                    false => "take a backup with backup_local, if no other node has the data",
+                    true => "create it again, empty, and wait until the node has written its files and is ready".into(),
+                    false => advice.saving() + ", if no other node has the data",
                 };
                 write!(
                     f,

@@ -7,7 +7,7 @@ mod setters;
 #[cfg(test)]
 mod tests;
 
-pub(super) use advice::Advice;
+pub use advice::Advice;
 
 use super::Config;
 #[cfg(doc)]

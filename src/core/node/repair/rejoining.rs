@@ -16,6 +16,7 @@ use core::mem;
 use crate::codec::vitals::RepairReport;
 use crate::node::context::{Context, Situation};
 use crate::node::files::job::Work;
+use crate::node::options::Advice;
 use crate::node::outbox::Outbox;
 use crate::node::{Fault, Pace};
 use crate::replica::StateMachine;
@@ -95,8 +96,11 @@ impl Rejoining {
 
     /// Reminds the operator of the folders with old files, unless the node is still being repaired.
     pub(in crate::node) fn name_kept_folders<S: StateMachine>(&self, cx: &mut Context<'_, S>) {
-        let has_command = cx.node.options.advice == crate::node::options::Advice::Commands;
-        let look = if has_command { "'quorate recover --dry-run' shows that data; " } else { "" };
+        let look = match cx.node.options.advice {
+            Advice::Commands => "'quorate recover --dry-run' shows that data; ".into(),
+            Advice::Subcommands(program) => format!("'{program} recover FOLDER' shows that data; "),
+            Advice::Methods => String::new(),
+        };
         for folder in self.folders.iter().filter(|_| self.since.is_none()) {
             cx.out.warn(format!(
                 "{folder} is kept, because it may have been restored from a copy, and may hold data that this cluster \
