@@ -31,7 +31,8 @@ impl<S: StateMachine> Leadership<'_, S> {
 /// Calls `work` on this thread whenever `node` becomes the leader, and returns when the node has stopped. Give it a thread at
 /// every node. `work` should return once its [`Leadership`] has ended.
 ///
-/// After an error, which is logged, `work` is called again a second later. After `Ok`, it is called again only in a later term.
+/// After an error or a panic, which is logged, `work` is called again a second later. After `Ok`, it is called again
+/// only in a later term. A second passes between two calls even if a new term has begun.
 ///
 /// A leader that is cut off or paused learns late that it has been replaced, so the work of two terms can overlap. Pass the term
 /// in your commands, which compare it with [`Context::term`](super::Context::term), and to other systems as a fencing token.
@@ -42,6 +43,6 @@ pub fn while_leading<S: StateMachine, E: Display>(
     wait(crate::leading::while_leading(
         node.as_async(),
         |role| ready(work(&Leadership { node, role })),
-        |role, time| ready(Leadership { node, role }.lasts(time)),
+        |time| ready(wait_at_most(time, crate::leading::stop_of(node.as_async()))),
     ));
 }

@@ -152,7 +152,7 @@ pub fn connect<I: Interface, S: Read + Write>(config: ClientConfig) -> io::Resul
 
 /// Like [`while_leading`], for an async runtime. Drops the future of `work` as soon as `node` stops leading.
 ///
-/// `work` gets a handle and the term. `sleep` is your runtime's timer, which makes the pause after an error.
+/// `work` gets a handle and the term. `sleep` is your runtime's timer, which makes the pause between two runs.
 pub async fn while_leading_async<
     M: StateMachine,
     E: Display,
@@ -160,8 +160,8 @@ pub async fn while_leading_async<
     P: Future,
 >(
     node: AsyncHandle<M>,
-    mut sleep: impl FnMut(Duration) -> P,
+    sleep: impl FnMut(Duration) -> P,
     mut work: impl FnMut(AsyncHandle<M>, Term) -> W,
 ) {
-    crate::leading::while_leading(&node, |role| work(node.clone(), role.term), |_, time| sleep(time)).await;
+    crate::leading::while_leading(&node, |role| work(node.clone(), role.term), sleep).await;
 }
