@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::task::Waker;
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::DoorDirectory;
 use quorate_core::internal::metrics::DoorCounts;
 use quorate_core::node::embedded::Standing;
 use quorate_core::replica::Outcome;
@@ -29,6 +30,8 @@ struct News {
 
 struct Door {
     answers: Vec<Answer>,
+    /// The doors of all members, if they have changed since this door's last step.
+    directory: Option<DoorDirectory>,
     waker: Waker,
     /// Whether the door's watches wait for the next change of the standing.
     awaits_change: bool,
@@ -44,7 +47,13 @@ impl Doors {
     /// Adds a door that `waker` wakes, and returns its number.
     pub(crate) fn add(&self, waker: Waker) -> u32 {
         let doors = &mut lock(&self.news).doors;
-        doors.push(Door { answers: Vec::new(), waker, awaits_change: false, counts: DoorCounts::default() });
+        doors.push(Door {
+            answers: Vec::new(),
+            directory: None,
+            waker,
+            awaits_change: false,
+            counts: DoorCounts::default(),
+        });
         doors.len() as u32 - 1
     }
 
@@ -66,6 +75,17 @@ impl Doors {
         wakers.into_iter().for_each(Waker::wake);
     }
 
+    /// Gives all doors the node's new `directory`.
+    pub(crate) fn publish_directory(&self, directory: &DoorDirectory) {
+        let (mut news, mut wakers) = (lock(&self.news), Vec::new());
+        for door in &mut news.doors {
+            door.directory = Some(directory.clone());
+            wakers.push(door.waker.clone());
+        }
+        drop(news);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
     pub(crate) fn end(&self) {
         let mut news = lock(&self.news);
         news.standing = None;
@@ -74,11 +94,17 @@ impl Doors {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Moves the answers for `door` into `empty`. Returns the node's standing, or `None` if the node has ended.
-    pub(crate) fn take(&self, door: u32, empty: &mut Vec<Answer>) -> Option<Standing> {
-        let mut news = lock(&self.news);
-        std::mem::swap(&mut news.doors[door as usize].answers, empty);
-        news.standing
+    /// Moves the answers for `door` into `empty`. Returns the node's standing, or `None` if the node has ended, and the
+    /// node's directory if that is new.
+    pub(crate) fn take(
+        &self,
+        door: u32,
+        empty: &mut Vec<Answer>,
+    ) -> (Option<Standing>, Option<DoorDirectory>) {
+        let news = &mut *lock(&self.news);
+        let door = &mut news.doors[door as usize];
+        std::mem::swap(&mut door.answers, empty);
+        (news.standing, door.directory.take())
     }
 
     /// Takes the figures of `door` after its step. With `seen`, the door is woken as soon as the standing is another.

@@ -88,7 +88,7 @@ impl Error {
     }
 
     pub(crate) fn of_panic(message: &str) -> Self {
-        Self::new(ErrorKind::Panicked, format!("the code has panicked, and nothing was changed: {message}"))
+        Self::new(ErrorKind::Panicked, format!("{}{message}", quorate_core::internal::BEFORE_PANIC_MESSAGE))
     }
 
     pub(crate) fn refused(message: impl Into<String>) -> Self {

@@ -6,13 +6,16 @@ the last is the command `quorate`.
 
 import json
 import os
+import select
 import shutil
 import socket
+import socketserver
 import subprocess
 import sys
 import tempfile
+import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 PATIENCE = 90
@@ -24,6 +27,26 @@ def wait_for(what, condition):
         assert time.monotonic() < deadline, f"waited in vain for {what}"
         time.sleep(0.05)
     return result
+
+
+@contextmanager
+def forwarded(door):
+    """Gives the address of a proxy for `door`, behind which a command learns no other door."""
+    host, port = door.split(":")
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with suppress(OSError), socket.create_connection((host, int(port))) as node:
+                ends = {node: self.request, self.request: node}
+                while data := (end := select.select(list(ends), [], [])[0][0]).recv(1 << 16):
+                    ends[end].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        try:
+            yield f"127.0.0.1:{proxy.server_address[1]}"
+        finally:
+            proxy.shutdown()
 
 
 class Cluster:
@@ -94,6 +117,12 @@ def found(cluster):
     assert cluster.run("init", "--json") == '{"changed":false}\n'
     assert cluster.run("add", 5) == "5\n"
 
+    def seen_from_one_door(*command):
+        return [it["door"] for it in json.loads(cluster.insist(*command, "--json", "--connect", cluster.doors[2]))]
+
+    wait_for("the other doors", lambda: seen_from_one_door("status") == [cluster.doors[it] for it in (2, 1, 3)])
+    assert seen_from_one_door("health") == [cluster.doors[2]]
+
 
 def replace(cluster):
     cluster.start(4)
@@ -116,7 +145,13 @@ def replace(cluster):
 
 
 def upgrade(cluster, new_program):
-    cluster.program = new_program
+    def is_refused(words, *flags):
+        result = cluster.attempt("upgrade", "--yes", *flags)
+        assert result.returncode == 3, result
+        return words in result.stderr
+
+    old_program, cluster.program = cluster.program, new_program
+    wait_for("a refusal at old nodes", lambda: is_refused("no node with a newer build has answered"))
     for node in (1, 2, 4):
         cluster.insist("health", "--can-stop", "--connect", cluster.doors[node])
         cluster.kill(node)
@@ -124,7 +159,13 @@ def upgrade(cluster, new_program):
         cluster.await_ready(node)
         if node == 1:
             wait_for("a refusal", lambda: "start it with a newer build" in cluster.attempt("upgrade", "--yes").stderr)
-    wait_for("the advice", lambda: "run 'operated upgrade --yes'" in cluster.attempt("status").stdout)
+            wait_for("the newer door", lambda: is_refused("start it with a newer build", "--connect", cluster.doors[2]))
+            cluster.program = old_program
+            with forwarded(cluster.doors[2]) as balancer:
+                wait_for("the newer member", lambda: is_refused("node 1 supports version", "--connect", balancer))
+            cluster.program = new_program
+    # The JSON has the very words of the node.
+    wait_for("the advice", lambda: "run 'operated upgrade --yes'" in cluster.attempt("status", "--json").stdout)
     assert "--yes" in cluster.run("upgrade", code=2)
     cluster.insist("upgrade", "--yes")
     wait_for("the new level", lambda: all(it["version"][1] == 1 for it in cluster.reports()))
@@ -132,7 +173,8 @@ def upgrade(cluster, new_program):
 
 def look_back(cluster):
     """Returns the index of the command that has added 100."""
-    assert "an unlucky number" in cluster.run("add", 13, code=1)
+    error = cluster.run("add", 13, code=1)
+    assert "has panicked" in error and "an unlucky number" not in error, error
     assert cluster.run("add", 100) == "105\n"
     cluster.run("grow", 9 << 20)
     cluster.await_ready(1, 2, 4)

@@ -134,7 +134,8 @@ pub enum CallError {
     /// The call has run, but its reply cannot be deserialized into the type that this build expects. Holds
     /// serde's error message.
     UnreadableReply(String),
-    /// The command or the query has panicked, and has changed nothing. The cluster goes on. Holds the panic's message.
+    /// The command or the query has panicked, and has changed nothing. The cluster goes on. Holds the panic's message,
+    /// except at a remote client.
     Panicked(String),
     /// The snapshot that was asked for has failed. The node keeps its log, and goes on. Holds the reason.
     NotSaved(String),

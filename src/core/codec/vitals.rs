@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -119,6 +120,19 @@ pub struct Vitals {
     /// Whether the node's database is short of space.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) lacks_space: bool,
+    /// The node's doors, in the order in which its program has opened them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) doors: Vec<DoorPort>,
+}
+
+/// A port at which a node serves remote clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DoorPort {
+    /// The address that the port is bound to.
+    pub(crate) address: SocketAddr,
+    pub(crate) has_tls: bool,
+    /// Whether the door has a rule for commands, and a rule for queries.
+    pub(crate) allows: (bool, bool),
 }
 
 const fn is_zero(number: &u64) -> bool {

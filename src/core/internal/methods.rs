@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Catalog, Confirmation, Gate, Gauges, Settings};
+use super::{Catalog, Confirmation, DoorDirectory, DoorPort, Gate, Gauges, Settings};
 use crate::budget::MemoryBudget;
 use crate::clerk::{Call, Clerk, Room};
 use crate::codec::frame::Frame;
@@ -205,11 +205,15 @@ expose! {
         fn is_removed(self: &Self) -> bool;
         fn readable_database(self: &Self) -> Option<crate::Context>;
         fn join_barrier(self: &mut Self, tag: T, readers: usize);
+        fn new_door_directory(self: &Self, known: Option<&DoorDirectory>) -> Option<DoorDirectory>;
+        fn newer_member(self: &Self) -> Option<(NodeId, Version)>;
+        fn publish_door(self: &mut Self, port: DoorPort);
         fn room(self: &Self) -> Room;
         fn share(self: &mut Self, gate: Arc<dyn Gate<S>>);
     }
 
     impl ClientConfigMethods for crate::remote::Config {
+        fn learning(self: Self, protection: Option<super::Protection>) -> Self;
         fn validate(self: &Self) -> Result<(), crate::raft::ConfigError>;
     }
 
@@ -221,6 +225,8 @@ expose! {
         fn awaits_change(self: &Self) -> bool;
         fn counts(self: &Self) -> super::metrics::DoorCounts;
         fn limit_sockets(self: &mut Self, most: usize);
+        fn listen_at(self: &mut Self, address: core::net::SocketAddr, has_tls: bool) -> DoorPort;
+        fn set_directory(self: &mut Self, directory: &DoorDirectory);
         fn memory(self: &Self) -> usize;
     }
 

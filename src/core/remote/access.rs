@@ -77,6 +77,11 @@ impl<C, Q> Access<C, Q> {
         self.takes_tokens
     }
 
+    /// Returns whether there is a rule for commands, and a rule for queries.
+    pub(super) const fn allows(&self) -> (bool, bool) {
+        (self.commands.is_some(), self.queries.is_some())
+    }
+
     pub(crate) const fn has_admin(&self) -> bool {
         !self.admin_tokens.is_empty()
     }

@@ -11,8 +11,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::known_doors::KnownDoors;
 use super::pipe::Pipe;
-use super::wire::{self, Answer, Ask, Greeting, MAX_HEAD, MAX_REPLY, Notice, Question, Reason};
+use super::wire::{self, Answer, Ask, DoorList, Greeting, MAX_HEAD, MAX_REPLY, Notice, Question, Reason};
 use crate::clerk::CallError;
 use crate::node::Status;
 use crate::node::embedded::Health;
@@ -202,6 +203,7 @@ impl Report {
 pub struct Conversation {
     pipe: Pipe,
     is_welcome: bool,
+    doors: Option<DoorList>,
 }
 
 impl core::fmt::Debug for Conversation {
@@ -229,13 +231,21 @@ impl Conversation {
             token: token.into(),
             is_admin: true,
         });
-        Ok(Self { pipe, is_welcome: false })
+        Ok(Self { pipe, is_welcome: false, doors: None })
     }
 
     /// Appends `order` to the output. Wait for the result of each order before you give the next.
     pub fn give(&mut self, order: &Order) {
         let order = typed::encode_checked(order).expect("an order has only numbers and texts");
         self.pipe.send(Question { id: 0, ask: Ask::Order(order) });
+    }
+
+    /// Adds the doors of the members to `known`, if this door, which was `dialled` at that address, has listed them. It
+    /// does so before its first reply.
+    pub fn tell_doors(&self, dialled: &str, known: &mut KnownDoors) {
+        if let Some(list) = &self.doors {
+            known.learn(list, dialled);
+        }
     }
 
     /// Returns the bytes to send.
@@ -252,6 +262,7 @@ impl Conversation {
         let notice = loop {
             match self.pipe.decoder.next_frame().transpose()?.ok().and_then(Notice::decode) {
                 Some(Notice::Pulse) => {}
+                Some(Notice::Doors(list)) if self.is_welcome => self.doors = Some(list),
                 other => break other,
             }
         };

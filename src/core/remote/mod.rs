@@ -30,6 +30,7 @@
 //! | `endpoint.rs` | what a driver sees of both sides |
 //! | `access.rs` | who may do what, and the check of each command and query |
 //! | `admin.rs` | what an administrator can ask, and that side of the connection |
+//! | `known_doors.rs` | which doors of other members a client or an administrator may use |
 //! | `door/` | a member's side: greetings, calls, watches and limits |
 //! | `client/` | the other side: settings, connections and the choice of an address |
 //! | `fuzz.rs` | feeds both sides with any bytes |
@@ -41,6 +42,7 @@ pub(crate) mod door;
 mod endpoint;
 #[cfg(feature = "testing")]
 pub(crate) mod fuzz;
+pub(crate) mod known_doors;
 mod pipe;
 #[cfg(test)]
 mod tests;

@@ -9,11 +9,19 @@ use bytes::{Buf, BufMut, Bytes};
 use super::OrderError;
 use crate::clerk::CallError;
 use crate::codec::forward::{refused, refused_code, session_code, session_error};
+use crate::raft::NodeId;
 use crate::replica::{Outcome, SessionId};
 use crate::time::Micros;
 
 /// The highest version of the protocol that this build speaks. It also speaks all lower ones.
-pub(super) const VERSION: u16 = 1;
+pub(super) const VERSION: u16 = 2;
+
+/// The first version in which a door sends [`Notice::Doors`].
+pub(super) const HAS_DOORS: u16 = 2;
+
+/// The most members in a [`DoorList`], and the most addresses of each.
+pub(super) const MAX_LISTED: usize = 32;
+const MAX_ADDRESSES: usize = 2;
 
 const MAGIC: &[u8; 7] = b"quorate";
 
@@ -99,6 +107,46 @@ pub(super) enum Notice {
     /// The door is still working for this connection.
     Pulse,
     Answer(u64, Answer),
+    Doors(DoorList),
+}
+
+/// The doors of all members that correspond to the door that sends this list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct DoorList {
+    pub(super) has_tls: bool,
+    /// The port at which the sender listens.
+    pub(super) port: u16,
+    /// A member has no address if the sender knows no such door of it.
+    pub(super) members: Vec<(NodeId, Vec<String>)>,
+}
+
+impl DoorList {
+    fn encode(&self, head: &mut Vec<u8>) {
+        head.put_slice(&[14, self.has_tls.into()]);
+        head.put_u16_le(self.port);
+        for (id, addresses) in &self.members {
+            head.put_u64_le(id.0);
+            head.put_u8(addresses.len() as u8);
+            for address in addresses {
+                // The configuration limits the length of a host.
+                head.put_u16_le(address.len() as u16);
+                head.put_slice(address.as_bytes());
+            }
+        }
+    }
+
+    /// Skips what is beyond the limits, which a later version may raise.
+    fn decode(mut from: Bytes) -> Option<Self> {
+        let (has_tls, port) = (from.try_get_u8().ok()? != 0, from.try_get_u16_le().ok()?);
+        let mut members = Vec::new();
+        while !from.is_empty() && members.len() < MAX_LISTED {
+            let (id, count) = (NodeId(from.try_get_u64_le().ok()?), from.try_get_u8().ok()?);
+            let mut addresses = (0..count).map(|_| take_string(&mut from)).collect::<Option<Vec<_>>>()?;
+            addresses.truncate(MAX_ADDRESSES);
+            members.push((id, addresses));
+        }
+        Some(Self { has_tls, port, members })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,10 +169,6 @@ pub(super) enum Reason {
     Malformed = 1,
     OtherCluster = 2,
     Denied = 3,
-}
-
-pub(super) fn hash(reply: &[u8]) -> u128 {
-    xxhash_rust::xxh3::xxh3_128(reply)
 }
 
 /// Returns the other side's text in a form that cannot end a line of a log.
@@ -250,6 +294,10 @@ impl Message for Notice {
                 Bytes::new()
             }
             Self::Answer(id, answer) => answer.encode(id, head),
+            Self::Doors(list) => {
+                list.encode(head);
+                Bytes::new()
+            }
         }
     }
 }
@@ -272,6 +320,7 @@ impl Notice {
                 Self::Farewell(reason.unwrap_or(Reason::Unavailable), text(&from))
             }
             2 => Self::Pulse,
+            14 => Self::Doors(DoorList::decode(from)?),
             kind => Self::Answer(from.try_get_u64_le().ok()?, Answer::decode(kind, from)?),
         })
     }

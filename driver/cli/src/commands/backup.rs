@@ -69,6 +69,8 @@ fn damaged(error: BackupError) -> Failure {
 
 impl Download {
     fn begin(doors: &Doors, is_stale: bool) -> Result<Self, Failure> {
+        // A stale backup is meant to save the state of the very node that the operator has named.
+        let doors = if is_stale { &doors.only_given() } else { doors };
         let node = doors.choose(|it: &Report| match &it.not_ready {
             _ if is_stale => Ok((it.applied, false)),
             None => Ok((0, it.leader != Some(it.id))),

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 
 use lexopt::Parser;
 use quorate_core::internal::StateOutline;
-use quorate_core::raft::NodeId;
+use quorate_core::raft::{NodeId, Version};
 use quorate_core::remote::{Order, Report};
 use quorate_core::typed::decode;
 
@@ -57,7 +57,7 @@ const TRANSFER_HELP: &str = "\
 usage: quorate transfer [ID] [FLAGS]
 
 Transfers leadership to node ID, or to the most suitable node. Writes wait for some milliseconds.
-A node whose state is doubted needs its door in --connect, and hands the leadership back after seconds.
+A node whose state is doubted must be reached at its own door, and hands the leadership back after seconds.
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
@@ -68,7 +68,8 @@ usage: quorate upgrade --yes [FLAGS]
 Enables the commands and the formats of a new build. Run it when all nodes have that build and it works
 well. Earlier builds then refuse the cluster and its directories, and this cannot be undone. 'quorate
 status' shows what each node supports. With a database, the command succeeds only once every member has
-applied the upgrade. The command can be repeated.
+applied the upgrade. The command can be repeated. It fails if the nodes that it reaches have an older
+build than this program, or than another member.
 
   --yes                    confirm that this cannot be undone
 
@@ -80,7 +81,7 @@ usage: quorate align ID --yes [FLAGS]
 
 Replaces the state of every other member by that of node ID, after the nodes have warned that their states
 differ. Whatever only the other states have is lost, so first save each with 'quorate backup --stale'.
-Node ID becomes the leader, and its door must be in --connect.
+Node ID becomes the leader. If the command cannot find its door, give that in --connect.
 All members must run, with one build.
 
   --yes                    confirm that the other states are lost
@@ -173,7 +174,10 @@ pub(super) fn member(parser: Parser, own: &StateOutline) -> Result<(), Failure> 
         }
     };
     // A node that removes itself may stop before it answers.
-    let node = doors.choose(|it| knows_leader(it).map(|()| (it.id != id, it.not_ready.is_none())))?;
+    let node = doors.choose_widely(
+        |it| knows_leader(it).map(|()| (it.id != id, it.not_ready.is_none())),
+        |(is_other, _)| *is_other || !matches!(order, Order::Remove(_)),
+    )?;
     match (&order, node.report.members.iter().find(|it| it.id == id)) {
         (Order::Priority(..), None) => {
             return Err(Failure::not_done(format!("not done: node {id} is no member")));
@@ -194,26 +198,33 @@ pub(super) fn transfer(parser: Parser, own: &StateOutline) -> Result<(), Failure
     let to =
         if arguments.operands.is_empty() { None } else { Some(node_id(&arguments.exactly(["one ID"])?[0])?) };
     // A doubted node takes the leadership only if it gets the order itself.
-    let node = doors.choose(|it| knows_leader(it).map(|()| (Some(it.id) == to, it.not_ready.is_none())))?;
+    let node = doors.choose_widely(
+        |it| knows_leader(it).map(|()| (Some(it.id) == to, it.not_ready.is_none())),
+        |(is_target, _)| *is_target || to.is_none(),
+    )?;
     let done = to.map_or("another node leads".into(), |id| format!("node {id} leads"));
     give(node, &Order::Transfer(to), &arguments, &done, &done)
 }
 
-pub(super) fn upgrade(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+/// `build` is what this program supports.
+pub(super) fn upgrade(parser: Parser, own: &StateOutline, build: Version) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("upgrade", UPGRADE_HELP, (parser, own), &["yes"])?;
     arguments.exactly([])?;
     confirm(&arguments)?;
     // A node asks for the version of its own build, so one with an older build would find nothing to do.
-    let node = doors.choose(|it| knows_leader(it).map(|()| (it.build, it.not_ready.is_none())))?;
+    let node =
+        doors.choose_widely(|it| knows_leader(it).map(|()| (it.build, it.not_ready.is_none())), |_| false)?;
     let (version, level) = node.report.build;
+    if !Version::new(version, level).covers(&build) {
+        return Err(Failure::not_done(format!(
+            "not done: this program supports version {build}, but node {} supports only version {}, and no node with a \
+             newer build has answered; start all nodes with this build first, or run this command with theirs",
+            node.report.id,
+            Version::new(version, level)
+        )));
+    }
     let done = format!("the cluster has version {version} and feature level {level}");
-    give(
-        node,
-        &Order::Upgrade,
-        &arguments,
-        &done,
-        &format!("{done} already, no node at these doors has a newer build"),
-    )
+    give(node, &Order::Upgrade, &arguments, &done, &format!("{done} already"))
 }
 
 pub(super) fn align(parser: Parser, own: &StateOutline) -> Result<(), Failure> {

@@ -10,12 +10,13 @@ use std::{env, thread};
 use lexopt::Parser;
 use quorate_core::bytes::Bytes;
 use quorate_core::internal::address::names_loopback;
-use quorate_core::internal::{Conversation, StateOutline, address};
+use quorate_core::internal::{Conversation, KnownDoors, Protection, StateOutline, address};
 use quorate_core::remote::{Order, OrderError, Report};
 use quorate_tls::internal::stream::Stream;
 use quorate_tls::internal::wire::Tls;
 use serde::de::DeserializeOwned;
 
+use super::others::Others;
 use super::show::progress;
 use crate::arguments::Arguments;
 use crate::flags::{self, Usage};
@@ -43,6 +44,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// The time between two searches for a node.
 const PAUSE: Duration = Duration::from_millis(200);
 
+#[derive(Clone)]
 pub(super) struct Doors {
     pub(super) addresses: Vec<String>,
     token: String,
@@ -50,6 +52,8 @@ pub(super) struct Doors {
     /// The state of this program, which the nodes must have too.
     own: StateOutline,
     tls: Option<Arc<dyn Tls>>,
+    /// `None` if only the given addresses are meant.
+    protection: Option<Protection>,
     timeout: Duration,
 }
 
@@ -106,16 +110,37 @@ impl Doors {
         let cluster = flags::text("cluster", setting("cluster", "QUORATE_CLUSTER").unwrap_or_default())?;
         let timeout = arguments.flag("timeout-ms").map(|it| flags::number("timeout-ms", it, 1..=3_600_000));
         let timeout = Duration::from_millis(timeout.transpose()?.unwrap_or(30_000));
+        let in_plain = if is_plain { Protection::Nothing } else { Protection::Waived };
+        let protection = Some(if tls.is_some() { Protection::Tls } else { in_plain });
         Ok((
-            Self { addresses, token: token.trim().into(), cluster, own: own.clone(), tls, timeout },
+            Self {
+                addresses,
+                token: token.trim().into(),
+                cluster,
+                own: own.clone(),
+                tls,
+                protection,
+                timeout,
+            },
             arguments,
         ))
     }
 
-    /// Asks all doors at once for their reports, and returns them in the order of the addresses.
+    /// Returns the same doors for a command that means these very nodes.
+    pub(super) fn only_given(&self) -> Self {
+        Self { protection: None, ..self.clone() }
+    }
+
+    /// Begins a search for the members at other doors.
+    pub(super) fn others(&self) -> Others<'_> {
+        Others::new(self, self.protection)
+    }
+
+    /// Asks all given doors at once for their reports, and returns them in the order of the addresses.
     pub(super) fn survey(&self) -> Vec<Result<Node, Absence>> {
         thread::scope(|scope| {
-            let asking = Vec::from_iter(self.addresses.iter().map(|it| scope.spawn(|| self.ask(it))));
+            let asking =
+                Vec::from_iter(self.addresses.iter().map(|it| scope.spawn(|| self.ask(it, SILENCE))));
             asking
                 .into_iter()
                 .map(|it| it.join().unwrap_or_else(|cause| std::panic::resume_unwind(cause)))
@@ -124,16 +149,31 @@ impl Doors {
     }
 
     /// Returns the node to which `rank` gives the highest rank. Waits until it gives a rank to any, and not the reason against it.
+    /// Asks the other members only if no given node has a rank.
     pub(super) fn choose<R: Ord>(
         &self,
         rank: impl Fn(&Report) -> Result<R, String>,
     ) -> Result<Node, Failure> {
+        self.choose_widely(rank, |_| true)
+    }
+
+    /// Like [`choose`](Self::choose), but asks the other members unless a given node has a rank that `is_enough`.
+    pub(super) fn choose_widely<R: Ord>(
+        &self,
+        rank: impl Fn(&Report) -> Result<R, String>,
+        is_enough: impl Fn(&R) -> bool,
+    ) -> Result<Node, Failure> {
         let (end, _progress) = (Instant::now() + self.timeout, progress("waiting for a node", ""));
+        let mut others = self.others();
         loop {
             let nodes = self.survey();
             refuse_several_clusters(&nodes)?;
+            others.learn(&nodes);
+            let has_enough = nodes.iter().flatten().any(|it| rank(&it.report).is_ok_and(|it| is_enough(&it)));
+            let further = if has_enough { Vec::new() } else { others.survey(&nodes) };
             let (mut ranked, mut reasons, mut may_pass) = (Vec::new(), Vec::new(), false);
-            for (address, node) in self.addresses.iter().zip(nodes) {
+            let further = further.into_iter().map(|it| (it.address, it.node));
+            for (address, node) in self.addresses.iter().cloned().zip(nodes).chain(further) {
                 let judge = |node: Node| match rank(&node.report) {
                     Ok(rank) => Ok((rank, node)),
                     Err(text) => Err(Absence { text, may_pass: true }),
@@ -156,15 +196,19 @@ impl Doors {
         }
     }
 
-    fn ask(&self, address: &str) -> Result<Node, Absence> {
+    /// Asks the door at `address` for its report. `patience` is the time for the connection.
+    pub(super) fn ask(&self, address: &str, patience: Duration) -> Result<Node, Absence> {
         let passing = |error: io::Error| Absence {
             text: explain(&error),
             may_pass: error.kind() != ErrorKind::InvalidData,
         };
-        let lasting = |error: OrderError| Absence { text: error.text, may_pass: false };
+        let lasting = |error: OrderError| Absence::lasting(error.text);
         let conversation = Conversation::new(&self.cluster, &self.token).map_err(lasting)?;
-        let mut link =
-            Link { address: address.into(), stream: self.connect(address).map_err(passing)?, conversation };
+        let mut link = Link {
+            address: address.into(),
+            stream: self.connect(address, patience).map_err(passing)?,
+            conversation,
+        };
         link.exchange().map_err(passing)?.map_err(lasting)?;
         link.conversation.give(&Order::Status);
         let report = link.exchange().map_err(passing)?.map_err(lasting)?;
@@ -185,8 +229,8 @@ impl Doors {
         Ok(Node { report, migration: migration.flatten(), link })
     }
 
-    fn connect(&self, address: &str) -> io::Result<Stream<TcpStream>> {
-        let (mut socket, patience) = (Err(ErrorKind::AddrNotAvailable.into()), SILENCE.min(self.timeout));
+    fn connect(&self, address: &str, patience: Duration) -> io::Result<Stream<TcpStream>> {
+        let (mut socket, patience) = (Err(ErrorKind::AddrNotAvailable.into()), patience.min(self.timeout));
         for resolved in address.to_socket_addrs()? {
             socket = socket.or_else(|_: io::Error| TcpStream::connect_timeout(&resolved, patience));
         }
@@ -218,7 +262,19 @@ impl Link {
     }
 }
 
+impl Absence {
+    /// Returns a reason for which no command should wait.
+    pub(super) fn lasting(text: impl Into<String>) -> Self {
+        Self { text: text.into(), may_pass: false }
+    }
+}
+
 impl Node {
+    /// Adds the doors that this node has listed to `known`.
+    pub(super) fn tell_doors(&self, known: &mut KnownDoors) {
+        self.link.conversation.tell_doors(&self.link.address, known);
+    }
+
     /// Gives the node an order, and returns the reply.
     pub(super) fn order(&mut self, order: &Order) -> Result<Bytes, Failure> {
         let has_effect =

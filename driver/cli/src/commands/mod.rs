@@ -9,13 +9,15 @@
 //! | `past.rs`, `statements.rs` | `log` and `verify`; `log` for a database |
 //! | `founding.rs` | `restore`, `recover` and `import` |
 //!
-//! `doors.rs` reaches the nodes, `kind.rs` has what differs between a model and a database, and `show.rs` writes the output.
+//! `doors.rs` reaches the nodes that the operator has named, and `others.rs` the other members. `kind.rs` has what differs
+//! between a model and a database, and `show.rs` writes the output.
 
 mod backup;
 mod changes;
 mod doors;
 mod founding;
 mod kind;
+mod others;
 mod past;
 mod show;
 mod sql;
@@ -24,6 +26,7 @@ mod status;
 
 use lexopt::Parser;
 use quorate_core::internal::StateOutline;
+use quorate_core::raft::{CLUSTER_VERSION, Version};
 use quorate_core::typed::{OnDisk, TypedMachine};
 use quorate_core::{Model, Typed};
 use quorate_files::FromDirectory;
@@ -85,7 +88,7 @@ fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
         ("health", _) => status::health(parser, own),
         ("member", _) => changes::member(parser, own),
         ("transfer", _) => changes::transfer(parser, own),
-        ("upgrade", _) => changes::upgrade(parser, own),
+        ("upgrade", _) => changes::upgrade(parser, own, Version::new(CLUSTER_VERSION, S::LEVEL)),
         ("align", _) => changes::align(parser, own),
         ("backup", _) => backup::backup(parser, own, &kind),
         ("sql", Some(_)) => sql::sql(parser, own),

@@ -8,6 +8,7 @@ use quorate_core::remote::Report;
 use serde::Serialize;
 
 use super::doors::{Absence, Doors, Node, refuse_several_clusters};
+use super::others::Other;
 use super::show::{table, tell};
 use crate::arguments::Arguments;
 use crate::flags::Usage;
@@ -16,10 +17,10 @@ use crate::shell::{Failure, printable};
 const STATUS_HELP: &str = "\
 usage: quorate status [FLAGS]
 
-Shows each node of --connect, why it is not ready, and its warnings. LEVEL is the feature level of the
-cluster, and BUILD the highest level that the node's build has. PANICS counts the commands that the node
-has voided since its start, which 'quorate log --voided' shows. MIGRATION is the highest version that
-its database had run a moment ago.
+Shows each node of --connect and then the other members, why each is not ready, and its warnings. LEVEL
+is the feature level of the cluster, and BUILD the highest level that the node's build has. PANICS counts
+the commands that the node has voided since its start, which 'quorate log --voided' shows. MIGRATION is
+the highest version that its database had run a moment ago.
 
 Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, no node knows a leader, or the
 nodes belong to several clusters.
@@ -28,7 +29,7 @@ nodes belong to several clusters.
 const HEALTH_HELP: &str = "\
 usage: quorate health [--can-stop] [FLAGS]
 
-Tests whether a node is ready for calls. Of several nodes, one that is ready is enough.
+Tests whether a node of --connect is ready for calls. Of several nodes, one that is ready is enough.
 
   --can-stop               test whether the cluster keeps its majority without the one node of --connect
                            Ask this before you stop each node in a rolling restart
@@ -46,14 +47,14 @@ struct Entry<'a> {
     error: Option<&'a str>,
 }
 
-fn entries<'a>(doors: &'a Doors, nodes: &'a [Result<Node, Absence>]) -> Vec<Entry<'a>> {
+fn entries<'a>(addresses: &'a [String], nodes: &'a [Result<Node, Absence>]) -> Vec<Entry<'a>> {
     let entry = |(door, node): (&'a String, &'a Result<Node, Absence>)| Entry {
         door,
         node: node.as_ref().ok().map(|it| &it.report),
         migration: node.as_ref().ok().and_then(|it| it.migration.as_deref()),
         error: node.as_ref().err().map(|it| it.text.as_str()),
     };
-    doors.addresses.iter().zip(nodes).map(entry).collect()
+    addresses.iter().zip(nodes).map(entry).collect()
 }
 
 fn row(cells: &[&dyn ToString]) -> Vec<String> {
@@ -68,12 +69,22 @@ fn warnings(report: &Report) -> String {
 pub(super) fn status(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("status", STATUS_HELP, (parser, own), &[])?;
     arguments.exactly([])?;
-    let nodes = doors.survey();
-    let entries = entries(&doors, &nodes);
+    let (mut addresses, mut nodes, mut others) = (doors.addresses.clone(), doors.survey(), doors.others());
+    others.learn(&nodes);
+    let mut notes = String::new();
+    for Other { id, address, node } in others.survey(&nodes) {
+        // Behind a balancer no listed door answers, which is no fault of the cluster.
+        if let Err(absence) = &node {
+            notes += &format!("node {id} was not reached at {address}: {}\n", printable(&absence.text));
+        } else {
+            addresses.push(address);
+            nodes.push(node);
+        }
+    }
+    let entries = entries(&addresses, &nodes);
     let mut rows =
         vec![row(&[&"DOOR", &"NODE", &"ROLE", &"TERM", &"APPLIED", &"LEVEL", &"BUILD", &"PANICS", &"READY"])];
     let has_migrations = entries.iter().any(|it| it.migration.is_some());
-    let mut notes = String::new();
     for Entry { door, node, error, .. } in &entries {
         let Some(it) = node else {
             rows.push(row(&[door, &printable(error.unwrap_or_default())]));
@@ -121,7 +132,7 @@ pub(super) fn health(parser: Parser, own: &StateOutline) -> Result<(), Failure> 
         return Err(Usage::flag("can-stop", "concerns one node, so give --connect only its door").into());
     }
     let nodes = doors.survey();
-    let entries = entries(&doors, &nodes);
+    let entries = entries(&doors.addresses, &nodes);
     let (yes, no) =
         if asks_to_stop { ("can stop", "must keep running") } else { ("is ready", "is not ready") };
     let (mut text, mut is_well) = (String::new(), false);

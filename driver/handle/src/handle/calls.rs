@@ -5,8 +5,7 @@ use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 use quorate_core::internal::read_reply;
 use quorate_core::node::embedded::Freshness;
-use quorate_core::raft::LogIndex;
-use quorate_core::replica::{Outcome, Refused, Request, StateMachine};
+use quorate_core::replica::{Outcome, StateMachine};
 use quorate_core::typed::calls::Interface;
 use quorate_core::typed::{self, TypedMachine};
 
@@ -72,37 +71,19 @@ where
     }
 }
 
-/// Returns the reply to `query` if it differs from `last` now or after the next entry, and the empty reply otherwise.
-///
-/// Each round begins with a barrier. So a node that is cut off fails the watch instead of keeping silent, and a busy node reads
-/// no more often than it confirms its state.
+/// Returns the reply to `query` once it differs from `last`, or the empty reply if that takes long.
 async fn next_reply<S: StateMachine, D: Driver>(
     node: Handle<S, D>,
     query: Bytes,
     last: Option<Bytes>,
 ) -> Result<Bytes, CallError> {
-    let Outcome::Applied(index) = node.call(Call::Other(Request::Barrier)).await? else {
-        return Err(CallError::TimedOut);
-    };
-    for index in [index, index + 1] {
-        match read_at(&node, query.clone(), index).await {
-            Ok(reply) if Some(&reply) != last.as_ref() => return Ok(reply),
-            Err(error) if last.is_none() || error != CallError::Refused(Refused::TimedOut) => {
-                return Err(error);
-            }
-            Ok(_) | Err(_) => {}
+    let outcome = match last {
+        Some(last) => {
+            node.order(move |machine, caller| machine.watch_query(caller, query, &last)).await?.into_result()
         }
-    }
-    Ok(Bytes::new())
-}
-
-async fn read_at<S: StateMachine, D: Driver>(
-    node: &Handle<S, D>,
-    query: Bytes,
-    index: LogIndex,
-) -> Result<Bytes, CallError> {
-    let read = node.order(move |machine, caller| machine.read_for_watch(caller, query, index));
-    match read.await?.into_result()? {
+        None => node.call(Call::Read(query)).await,
+    };
+    match outcome? {
         Outcome::Reply(reply) => Ok(reply),
         _ => Err(CallError::TimedOut),
     }

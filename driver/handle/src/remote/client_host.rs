@@ -128,8 +128,8 @@ impl ClientHost {
     ) -> io::Result<Self> {
         let refuse = |why: &str| invalid(format!("no client was started: {why}"));
         config.check(transport).map_err(|why| refuse(&why))?;
-        let machine = remote::Client::new(config.core.clone().with_levels_of::<I>(), random()?)
-            .map_err(|error| refuse(error.0))?;
+        let core = config.core.clone().with_levels_of::<I>().learning(config.protection(transport));
+        let machine = remote::Client::new(core, random()?).map_err(|error| refuse(error.0))?;
         let inbox = Mutex::new(Inbox { awaiting_end: Some(Vec::new()), ..Inbox::default() });
         let mailbox = Arc::new(Mailbox { inbox, waker, config: Mutex::new(config), transport });
         Ok(Self { machine, mailbox, is_closed: false, calls: Vec::new(), actions: Vec::new() })

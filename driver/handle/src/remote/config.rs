@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::internal::Protection;
 use quorate_core::internal::address::names_loopback;
 use quorate_core::internal::methods::*;
 use quorate_core::remote;
@@ -21,6 +22,7 @@ pub struct ClientConfig {
     pub(super) core: remote::Config,
     pub(super) security: Security,
     is_insecure: bool,
+    learns_addresses: bool,
 }
 
 impl ClientConfig {
@@ -29,8 +31,16 @@ impl ClientConfig {
     /// `addresses` are the ports at which nodes serve clients, each as `host:port`. Any node takes any call, so one address
     /// of a load balancer is enough. The client tries them in this order, and stays at the first that works. Shuffle them to
     /// spread many clients. A host name is resolved again for each connection, and its clients spread over its addresses.
+    ///
+    /// Once it is connected, the client learns the doors of all members, and tries those too when an address fails. It
+    /// waits for none of them, and sends its token to none in plain text.
     pub fn new(cluster: impl Into<String>, addresses: impl IntoIterator<Item = impl ToString>) -> Self {
-        Self { core: remote::Config::new(cluster, addresses), security: Security::Plain, is_insecure: false }
+        Self {
+            core: remote::Config::new(cluster, addresses),
+            security: Security::Plain,
+            is_insecure: false,
+            learns_addresses: true,
+        }
     }
 
     /// Sets the token by which the nodes' [`Access`](remote::Access) knows this client, with at most 8 KiB. Unless all
@@ -45,6 +55,14 @@ impl ClientConfig {
     #[must_use]
     pub const fn insecure(mut self) -> Self {
         self.is_insecure = true;
+        self
+    }
+
+    /// Keeps the client from the doors that it would learn from the members, for example because all calls must pass a
+    /// proxy.
+    #[must_use]
+    pub const fn only_given_addresses(mut self) -> Self {
+        self.learns_addresses = false;
         self
     }
 
@@ -83,6 +101,18 @@ impl ClientConfig {
         let dialler = quorate_tls::internal::credentials::dialler(None, authority)
             .map_err(|it| super::invalid(it.0))?;
         Ok(Self { security: Security::Client(dialler), ..self })
+    }
+
+    /// Returns what protects the connections to learned addresses, over the user's `transport` or else over TCP.
+    /// Returns `None` if the client must learn none, as with a transport whose addresses may mean anything.
+    pub(super) fn protection(&self, transport: Option<Exposure>) -> Option<Protection> {
+        let has_tls = match transport {
+            None => !self.security.is_plain(),
+            Some(Exposure::Tcp { has_tls, .. }) => has_tls,
+            Some(Exposure::None | Exposure::Unknown) => return None,
+        };
+        let in_plain = if self.is_insecure { Protection::Waived } else { Protection::Nothing };
+        self.learns_addresses.then_some(if has_tls { Protection::Tls } else { in_plain })
     }
 
     /// Fails with the reason why these settings cannot be used over the user's `transport`, or else over TCP.

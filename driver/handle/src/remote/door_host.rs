@@ -67,6 +67,10 @@ impl DoorHost {
         node.board.post(|it| it.doors += 1);
         let orders = Orders::new(handle, waker.clone());
         let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
+        if let Exposure::Tcp { address, has_tls } = port {
+            let port = door.listen_at(address, has_tls);
+            node.mailbox.tell(move |machine| machine.publish_door(port));
+        }
         Ok(Self { door, node, number, orders, answers, actions, calls })
     }
 }
@@ -83,7 +87,10 @@ impl Guest for DoorHost {
     }
 
     fn step(&mut self, now: Micros, sockets: &mut impl Sockets) -> bool {
-        let standing = self.node.doors.take(self.number, &mut self.answers);
+        let (standing, directory) = self.node.doors.take(self.number, &mut self.answers);
+        if let Some(directory) = directory {
+            self.door.set_directory(&directory);
+        }
         for (tag, result) in self.answers.drain(..) {
             self.door.answer(tag, result);
         }

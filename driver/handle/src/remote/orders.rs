@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::methods::*;
 use quorate_core::internal::{StateOutline, has_effects};
 use quorate_core::node::LinkId;
 use quorate_core::raft::{Change, ChangeRefused, MemberChange, Version};
@@ -153,6 +154,15 @@ async fn carry_out<S: StateMachine, D: Driver>(
         }
         Order::Found if status.cluster.is_some() => return Ok(encode_checked(&false)?),
         Order::Upgrade if status.version == status.build_version => {
+            if let Some((id, newer)) =
+                node.ask(|machine, sender| _ = sender.send(machine.newer_member())).await?
+            {
+                return Err(OrderError::not_done(format!(
+                    "not done: node {id} supports version {newer}, but node {} supports only version {}; start it with a \
+                     newer build",
+                    status.id, status.build_version
+                )));
+            }
             if node.awaits_upgrades().await? {
                 node.upgrade().await?;
             }

@@ -107,6 +107,27 @@ fn command_that_panics_is_taken_back_and_the_others_of_its_batch_run_once() {
 }
 
 #[test]
+fn remote_client_gets_the_error_of_a_panic_without_its_message() {
+    use quorate_mio::{Access, ClientConfig, Tcp, connect, serve};
+
+    let site = Site::of(1);
+    let (node, door) = (site.start::<Plain>(0), Tcp::bind("127.0.0.1:0").unwrap());
+    let config = ClientConfig::new("site", [door.local_addr().unwrap()]);
+    serve(&node, door, Access::anyone()).unwrap();
+    let client = connect::<(Command, String, Result<String, quorate_sqlite::Error>)>(
+        config.call_timeout(site.call_timeout),
+    )
+    .unwrap();
+    let command = || Command::Sql("!".into());
+    let (own, remote) =
+        (node.write(command()).unwrap().unwrap_err(), client.write(command()).unwrap().unwrap_err());
+    assert_eq!(remote.kind(), quorate_sqlite::ErrorKind::Panicked);
+    let own = own.to_string();
+    let (_, message) = own.split_once("changed: ").unwrap();
+    assert!(!remote.to_string().contains(message), "{remote}");
+}
+
+#[test]
 fn closure_reads_with_a_plain_connection() {
     let site = Site::of(3);
     let nodes = site.filled();

@@ -1,5 +1,6 @@
 //! Watches and followers at a node, keyed calls, and work at the leader.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ impl Default for Numbers {
     }
 }
 
+/// The number of times that the query `counted` has run. Only one test makes that query.
+static COUNTED: AtomicU64 = AtomicU64::new(0);
+
 #[calls]
 impl Numbers {
     fn push(&mut self, context: Context, number: u64) -> Cursor {
@@ -33,6 +37,11 @@ impl Numbers {
 
     fn odd(&self, after: Cursor) -> Page<u64> {
         self.feed.page(after, |it| it % 2 == 1)
+    }
+
+    fn counted(&self) -> u64 {
+        COUNTED.fetch_add(1, Relaxed);
+        self.feed.cursor().count() / 100
     }
 
     fn after_outage(&mut self, _: Context, _gap_ms: u64) {
@@ -89,6 +98,24 @@ async fn watch_at_a_node_fails_without_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn equal_watches_at_a_node_share_their_reads() {
+    let (nodes, mut watchers) = (three_nodes().await, tokio::task::JoinSet::new());
+    for _ in 0..200 {
+        let mut watch = Watching(&nodes[1]).counted();
+        assert_eq!(watch.changed().await, Ok(0));
+        watchers.spawn(async move { watch.changed().await });
+    }
+    let before = COUNTED.load(Relaxed);
+    for number in 0..100 {
+        nodes[0].push(number).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+    assert_eq!(watchers.join_all().await, vec![Ok(1); 200]);
+    let reads = COUNTED.load(Relaxed) - before;
+    assert!(reads <= 110, "100 writes have caused {reads} reads");
+}
+
+#[tokio::test(start_paused = true)]
 async fn keyed_call_runs_once_at_all_nodes_until_its_key_expires() {
     let nodes = three_nodes().await;
     let keyed = |at: usize| Keyed::new(&nodes[at], "request").kept_for(Duration::from_secs(30));
@@ -131,6 +158,70 @@ async fn work_at_the_leader_is_repeated_after_an_error_and_dropped_with_its_term
     nodes[0].shutdown().await.unwrap();
     task.await.unwrap();
     assert!(later > term && begun.recv().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_begins_at_most_once_a_second_however_quickly_the_terms_change() {
+    let nodes = three_nodes().await;
+    let (sender, mut begun) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(while_leading(nodes[0].clone(), move |_, term| {
+        sender.send(tokio::time::Instant::now()).unwrap();
+        async move {
+            match term / 2 % 3 {
+                0 => Ok(()),
+                1 => Err("it fails"),
+                _ => std::future::pending().await,
+            }
+        }
+    }));
+    for _ in 0..50 {
+        lead(&nodes, 2).await;
+        lead(&nodes, 1).await;
+        tokio::time::sleep(Duration::from_millis(130)).await;
+    }
+    let times = Vec::from_iter(std::iter::from_fn(|| begun.try_recv().ok()));
+    let gaps = Vec::from_iter(times.windows(2).map(|it| it[1] - it[0]));
+    assert!(gaps.len() >= 3 && gaps.iter().all(|it| *it >= Duration::from_secs(1)), "{gaps:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_begins_again_after_a_panic_in_its_call_its_future_or_its_drop() {
+    struct Bomb;
+    impl Drop for Bomb {
+        fn drop(&mut self) {
+            panic!("in the drop");
+        }
+    }
+    let nodes = three_nodes().await;
+    let ((sender, mut begun), mut runs) = (tokio::sync::mpsc::unbounded_channel(), 0);
+    tokio::spawn(while_leading(nodes[0].clone(), move |_, _| {
+        runs += 1;
+        sender.send(runs).unwrap();
+        assert!(runs != 1, "in the call");
+        async move {
+            assert!(runs != 2, "in the future");
+            let _bomb = (runs == 3).then(|| Bomb);
+            std::future::pending::<Result<(), &str>>().await
+        }
+    }));
+    assert_eq!([begun.recv().await, begun.recv().await, begun.recv().await], [1, 2, 3].map(Some));
+    lead(&nodes, 2).await;
+    lead(&nodes, 1).await;
+    assert_eq!(begun.recv().await, Some(4));
+}
+
+#[test]
+fn blocking_work_begins_again_after_a_panic() {
+    let tcp = quorate_mio::Tcp::bind("127.0.0.1:0").unwrap();
+    let config = Config::cluster("numbers", 1, [(1, tcp.local_addr().unwrap())]);
+    let node = quorate_mio::spawn::<Typed<Numbers>>(config, quorate_mio::MemoryDisk::default(), tcp).unwrap();
+    let mut runs = 0;
+    quorate_mio::while_leading(&node, |_| {
+        runs += 1;
+        assert!(runs > 1, "one job is odd");
+        node.shutdown()
+    });
+    assert_eq!(runs, 2);
 }
 
 #[test]

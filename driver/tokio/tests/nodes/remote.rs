@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use quorate_tokio::{
-    Access, CallError, Client, ClientConfig, Config, Refused, StartError, Tls, UntilKnown, Watching, calls,
-    memory,
+    Access, CallError, Client, ClientConfig, Config, Keyed, Refused, StartError, Tls, UntilKnown, Watching,
+    calls, memory,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,12 +20,14 @@ struct Shop(BTreeMap<String, String>);
 #[calls]
 impl Shop {
     fn append(&mut self, key: &str, tail: &str) -> usize {
+        assert!(key != "odd", "the secret");
         let value = self.0.entry(key.into()).or_default();
         value.push_str(tail);
         value.len()
     }
 
     fn get(&self, key: &str) -> Option<String> {
+        assert!(!self.0.contains_key("spoiled"), "the secret");
         self.0.get(key).cloned()
     }
 }
@@ -216,6 +218,61 @@ async fn watch_reaches_a_change_although_each_future_is_dropped_before_its_answe
         }
     }
     assert_eq!(seen, [None, Some("a".into())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_of_a_panic_reaches_only_the_callers_at_a_node() {
+    let network = memory::Network::default();
+    let config = Config::cluster("shop", 1, [(1, "a")]);
+    let node: quorate_tokio::Node<Shop> =
+        quorate_tokio::spawn(config, memory::Disk::default(), network.bind("a")).unwrap();
+    quorate_tokio::serve(&node, network.bind("door"), Access::anyone()).unwrap();
+    let client = ClientConfig::new("shop", ["door"]);
+    let client = quorate_tokio::connect_over::<Shop>(client, network.bind("client")).unwrap();
+    let mut watch = Watching(&client).get("k");
+    assert_eq!(watch.changed().await, Ok(None));
+
+    let mut errors = vec![client.append("odd", "").await.unwrap_err()];
+    for _ in 0..2 {
+        errors.push(Keyed::new(&client, "key").append("odd", "").await.unwrap_err());
+    }
+    assert_eq!(node.append("odd", "").await, Err(CallError::Panicked("the secret".into())));
+    node.append("spoiled", "").await.unwrap();
+    errors.extend([client.get("k").await.unwrap_err(), watch.changed().await.unwrap_err()]);
+    let is_hidden = |it: &CallError| matches!(it, CallError::Panicked(text) if !text.contains("secret"));
+    assert!(errors.iter().all(is_hidden), "{errors:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_with_one_address_outlives_that_node() {
+    for authority in [None, Some(Authority::new())] {
+        let (peers, doors) = ([port(), port(), port()], [port(), port(), port()]);
+        let founders = [1, 2, 3].map(|id| (id, peers[id as usize - 1].local_addr().unwrap()));
+        let mut nodes = Vec::new();
+        for (id, (peer, door)) in (1_u64..).zip(peers.into_iter().zip(&doors)) {
+            let config = Config::cluster("shop", id, founders);
+            let node: quorate_tokio::Node<Shop> =
+                quorate_tokio::spawn(config, memory::Disk::default(), tcp(&peer)).unwrap();
+            match &authority {
+                Some(it) => quorate_tokio::serve(&node, tcp(door).with_tls(it.tls()), access()).unwrap(),
+                None => quorate_tokio::serve(&node, tcp(door), access()).unwrap(),
+            }
+            nodes.push(node);
+        }
+        let config = settings(doors[0].local_addr().unwrap(), "admin");
+        let config = authority.iter().fold(config, |config, it| config.trusting_pem(it.pem()).unwrap());
+        drop(doors);
+        // A node can stop once it has the reports of the others, which also have their doors.
+        while !nodes[0].health().await.unwrap().can_stop() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let clients = clients(&config);
+        for client in &clients {
+            client.append("k", "a").await.unwrap();
+        }
+        nodes[0].shutdown().await.unwrap();
+        assert_eq!((clients[0].append("k", "a").await, clients[1].append("k", "a").await), (Ok(3), Ok(4)));
+    }
 }
 
 #[test]

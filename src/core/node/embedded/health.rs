@@ -8,11 +8,13 @@ use core::time::Duration;
 
 use super::local::INTERVAL;
 use super::{Embedded, Stage};
+use crate::codec::vitals::DoorPort;
+use crate::node::health::DoorDirectory;
 use crate::node::lifecycle::upgrade;
 use crate::node::metrics::{self, Page};
 use crate::node::options::Advice;
 use crate::node::{Diagnosis, Event, Vitals};
-use crate::raft::{LogIndex, Version};
+use crate::raft::{LogIndex, NodeId, Version};
 use crate::replica::{Catalog, StateMachine};
 use crate::time::Micros;
 
@@ -125,6 +127,23 @@ impl<S: StateMachine, T> Embedded<S, T> {
             applied: self.applied(),
             hindrance: self.hindrance(),
         }
+    }
+
+    /// Tells the other members that this node has a door at `port`.
+    pub(crate) fn publish_door(&mut self, port: DoorPort) {
+        self.node.watch.add_door(self.node.situation.id(), port);
+        self.pulse.hasten();
+    }
+
+    /// Returns the doors of all members, unless they are as in the `known` directory. This is cheap enough for every step.
+    pub(crate) fn new_door_directory(&self, known: Option<&DoorDirectory>) -> Option<DoorDirectory> {
+        let node = &self.node;
+        DoorDirectory::if_new(node.situation.id(), (node.network.roster(), node.watch.doors()), known)
+    }
+
+    /// Returns a connected member whose build supports more than this node's, and what that build supports.
+    pub(crate) fn newer_member(&self) -> Option<(NodeId, Version)> {
+        upgrade::newer_member(self.node.scene())
     }
 
     /// Words the advice in all further messages for a reader with these means.

@@ -6,9 +6,11 @@
 //! | `mod.rs` | the faults that keep a node from working |
 //! | `vitals.rs` | the reports that all members exchange once a second |
 //! | `diagnosis.rs` | what follows from those reports |
+//! | `doors.rs` | where the members serve remote clients, according to those reports |
 //! | `majority.rs` | whose lack of memory or space limits all writes |
 
 mod diagnosis;
+mod doors;
 mod majority;
 mod vitals;
 
@@ -18,6 +20,7 @@ use crate::node::options::Advice;
 use crate::time::Micros;
 
 pub use self::diagnosis::{Diagnosis, Obstacle};
+pub use self::doors::DoorDirectory;
 pub(super) use self::majority::blocking_member;
 pub use self::vitals::Reports;
 pub(super) use self::vitals::Watch;

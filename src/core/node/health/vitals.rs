@@ -13,9 +13,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::doors::DoorPorts;
 use super::{Ailment, blocking_member};
 use crate::codec::peer::PeerMessage;
-use crate::codec::vitals::Vitals;
+use crate::codec::vitals::{DoorPort, Vitals};
 use crate::gather::gather;
 use crate::node::context::{Context, Scene, Situation};
 use crate::node::outbox::Outbox;
@@ -74,11 +75,21 @@ pub(in crate::node) struct Watch {
     handed_over_in: Term,
     last_leader: Option<(NodeId, Term)>,
     logged_ailment: Option<super::Ailment>,
+    doors: DoorPorts,
 }
 
 impl Watch {
     pub(in crate::node) const fn reports(&self) -> &Arc<Reports> {
         &self.reports
+    }
+
+    pub(in crate::node) const fn doors(&self) -> &DoorPorts {
+        &self.doors
+    }
+
+    /// Adds `port` to the further reports of this node, whose id is `own`.
+    pub(in crate::node) fn add_door(&mut self, own: NodeId, port: DoorPort) {
+        self.doors.set(own, &[self.doors.of(own), &[port]].concat());
     }
 
     #[cfg(test)]
@@ -194,6 +205,9 @@ impl Watch {
         new: Vitals,
         cx: &mut Context<'_, S>,
     ) {
+        if id != cx.node.id() {
+            self.doors.set(id, &new.doors);
+        }
         // Ignore reports until this node has made its own first report, which sets `election_timeout`. The
         // reports of former peers are only removed when this node reports, so they would otherwise pile up.
         if self.reports.election_timeout == 0 {
@@ -278,6 +292,8 @@ impl Watch {
         cx: &mut Context<'_, S>,
     ) {
         let Some(raft) = &status.raft else { return };
+        self.doors.retain(|id| id == status.id || status.members.contains_key(&id));
+        own.doors = self.doors.of(status.id).into();
         own.unheard = status.members.keys().copied().filter(|id| !self.reports.hears(status, *id)).collect();
         let commit = if cx.node.leads() { raft.commit } else { 0 };
         let committed = mem::replace(&mut self.committed, commit);

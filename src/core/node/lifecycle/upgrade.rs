@@ -52,6 +52,14 @@ pub(in crate::node) fn due_upgrade<S: StateMachine>(scene: Scene<'_, S>) -> Opti
     next_version(scene.node.can_do(), scene).ok().filter(|_| is_current && !scene.floor.is_below())
 }
 
+/// Returns a connected member whose build supports more than this node's, and what that build supports.
+pub(in crate::node) fn newer_member<S: StateMachine>(scene: Scene<'_, S>) -> Option<(NodeId, Version)> {
+    let members = scene.replica()?.raft().configuration().members.keys();
+    let build =
+        |id| Some((id, scene.links.link_of(id).and(scene.links.incarnation(id))?.announcement.can_do));
+    members.copied().filter_map(build).find(|(_, build)| !scene.node.can_do().covers(build))
+}
+
 /// Returns a rejection message if the peer's build does not support this cluster's version. Returns `None`
 /// if it does, or if the peer belongs to another cluster.
 pub(in crate::node) fn is_too_old<S: StateMachine>(

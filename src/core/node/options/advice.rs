@@ -1,5 +1,5 @@
-//! Words the steps that a node's messages advise. An operator runs the commands of the server or of a program, and the author
-//! of a program without a command line calls methods.
+//! Words the steps that a node's messages advise. An operator runs the commands of the server or of a program, and the
+//! author of a program without a command line calls methods.
 //!
 //! Each function returns a phrase that begins with a verb, unless it says otherwise. A new step needs no more than
 //! [`Advice::step`].
@@ -23,7 +23,8 @@ pub enum Advice {
 }
 
 impl Advice {
-    /// Says how to take a step, as in `run 'shop init'` for the `command` `init`, or `call Handle::found` for that `method`.
+    /// Says how to take a step, as in `run 'shop init'` for the `command` `init`, or `call Handle::found` for that
+    /// `method`.
     pub fn step(self, command: impl Display, method: impl Display) -> String {
         let verb = if self == Self::Methods { "call" } else { "run" };
         format!("{verb} {}", self.name(command, method))

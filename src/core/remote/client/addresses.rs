@@ -28,16 +28,18 @@ const LIFETIME: u32 = 20 * SECOND;
 
 /// The pause before an address is dialled again, and the same if it has refused the client for good.
 const PAUSE: Micros = 100_000;
-const LONG_PAUSE: Micros = 1_000_000;
+pub(super) const LONG_PAUSE: Micros = 1_000_000;
 
 pub(super) struct Address {
     pub(super) text: String,
+    /// Whether only a door has named this address, and not the settings.
+    pub(super) is_learned: bool,
     /// The connection on which the door has welcomed this client.
     pub(super) open: Option<LinkId>,
     /// The attempts that wait for a connection, or `None` if they go to the next address.
     waiting: Option<Vec<Question>>,
-    dial_at: Micros,
-    failure: Option<Failure>,
+    pub(super) dial_at: Micros,
+    pub(super) failure: Option<Failure>,
 }
 
 /// The reason why a connection has ended, or was not made.
@@ -50,7 +52,7 @@ pub(super) enum Failure {
 
 impl Address {
     const fn new(text: String) -> Self {
-        Self { text, open: None, waiting: None, dial_at: 0, failure: None }
+        Self { text, is_learned: false, open: None, waiting: None, dial_at: 0, failure: None }
     }
 
     const fn refusal(&self) -> Option<&CallError> {
@@ -59,22 +61,41 @@ impl Address {
 }
 
 impl<T> Client<T> {
-    /// Replaces the addresses. Those that stay keep their connections.
+    /// Replaces the given addresses. Those that stay keep their connections.
     pub(super) fn set_addresses(&mut self, texts: Vec<String>) {
-        let mut order = Vec::new();
-        for text in texts {
+        let have_changed = core::mem::replace(&mut self.given, texts) != self.given;
+        self.list_addresses();
+        if have_changed {
+            self.learned().into_iter().for_each(|at| self.start_over(at));
+        }
+    }
+
+    /// Brings the table of addresses in line with the given and the known addresses.
+    pub(super) fn list_addresses(&mut self) {
+        let learned = self.known.iter().flat_map(|it| it.addresses(!self.greeting.token.is_empty()));
+        let mut listed = Vec::new();
+        for text in self.given.iter().map(String::as_str).chain(learned.map(|it| it.1)) {
             let known = self.addresses.iter().find(|(_, it)| it.text == text).map(|(at, _)| *at);
             let at = known.unwrap_or(NodeId(self.addresses.last_key_value().map_or(0, |(at, _)| at.0 + 1)));
-            self.addresses.entry(at).or_insert(Address::new(text));
-            if !order.contains(&at) {
-                order.push(at);
-            }
+            let address = self.addresses.entry(at).or_insert_with(|| Address::new(text.into()));
+            address.is_learned = !self.given.contains(&address.text);
+            listed.push(at);
         }
-        for at in Vec::from_iter(self.addresses.keys().copied().filter(|it| !order.contains(it))) {
+        for at in Vec::from_iter(self.addresses.keys().copied().filter(|it| !listed.contains(it))) {
             self.start_over(at);
             self.addresses.remove(&at);
         }
-        self.clerk.set_nodes(order);
+        self.offer_addresses();
+    }
+
+    /// Gives the clerk the addresses for its attempts: the given addresses in their order, and a learned address that
+    /// is open.
+    fn offer_addresses(&mut self) {
+        let place = |address: &Address| self.given.iter().position(|it| *it == address.text);
+        let mut offered =
+            Vec::from_iter(self.addresses.iter().filter(|(_, it)| !it.is_learned || it.open.is_some()));
+        offered.sort_by_key(|(_, it)| place(it).unwrap_or(usize::MAX));
+        self.clerk.set_nodes(offered.into_iter().map(|(at, _)| *at));
     }
 
     /// Retires the connections to the address `at`, and forgets what they have shown.
@@ -85,6 +106,14 @@ impl<T> Client<T> {
         let waiting = address.waiting.take().unwrap_or_default();
         self.events.extend(waiting.iter().map(|it| Event::Unsent { attempt: it.id }));
         self.is_stirred = true;
+        self.offer_addresses();
+    }
+
+    pub(super) fn dial(&mut self, at: NodeId) {
+        self.last_link += 1;
+        self.links.insert(self.last_link, Link::new(at));
+        self.actions
+            .push(Action::Connect { link: self.last_link, address: self.addresses[&at].text.clone() });
     }
 
     pub(super) fn close_retired_links(&mut self) {
@@ -103,37 +132,46 @@ impl<T> Client<T> {
             if oldest.is_none_or(|(_, (_, sent_at))| self.now - sent_at <= self.patience) {
                 return self.write(id, question);
             }
-            self.start_over(at);
+            self.leave(at);
         }
         let Some(address) = self.addresses.get_mut(&at) else { return };
-        if address.dial_at <= self.now && self.stage != Stage::Ended {
+        let is_due = address.dial_at <= self.now && self.stage != Stage::Ended && !address.is_learned;
+        if is_due {
             address.dial_at = self.now.saturating_add(u64::from(PATIENCE) * TICK);
             if !matches!(address.failure, Some(Failure::Silent(_))) {
                 address.waiting.get_or_insert_default();
             }
-            self.last_link += 1;
-            self.links.insert(self.last_link, Link::new(at));
-            self.actions.push(Action::Connect { link: self.last_link, address: address.text.clone() });
         }
         match &mut address.waiting {
             Some(waiting) => waiting.push(question),
             None => self.give_back(at, question.id),
         }
+        if is_due {
+            self.dial(at);
+        }
     }
 
-    /// Tells the clerk that an attempt was not sent. Its call fails at once if every address refuses the client.
+    /// Tells the clerk that an attempt was not sent. Its call fails at once if every given address refuses the client,
+    /// and no learned address serves it.
     fn give_back(&mut self, at: NodeId, attempt: AttemptId) {
-        let is_hopeless = self.addresses.values().all(|it| it.refusal().is_some());
+        let has_failed =
+            |it: &Address| if it.is_learned { it.failure.is_some() } else { it.refusal().is_some() };
+        let is_hopeless = self.addresses.values().all(has_failed) && !self.addresses[&at].is_learned;
         self.events.push(match self.addresses[&at].refusal().filter(|_| is_hopeless) {
             Some(error) => Event::Rejected { attempt, error: error.clone() },
             None => Event::Unsent { attempt },
         });
+        self.dial_learned();
     }
 
     /// Makes `link` the connection of its address, and sends the attempts that have waited for it.
     pub(super) fn open(&mut self, link: LinkId, at: NodeId) {
+        let is_learned = |at| self.addresses.get(&at).is_some_and(|it| it.is_learned);
         self.links.retain(|&id, it| {
-            let is_rival = it.address == Some(at) && id != link;
+            // One learned address is enough. Otherwise the clients of a lost node would each take a place at every
+            // other door.
+            let is_rival = id != link
+                && it.address.is_some_and(|other| other == at || (is_learned(other) && is_learned(at)));
             self.actions.extend(is_rival.then_some(Action::Close(id)));
             !is_rival
         });
@@ -142,6 +180,7 @@ impl<T> Client<T> {
         for question in address.waiting.take().unwrap_or_default() {
             self.write(link, question);
         }
+        self.offer_addresses();
     }
 
     /// Ends `link`, whose attempts may have reached their node.
@@ -153,6 +192,7 @@ impl<T> Client<T> {
         let pause = if matches!(failure, Failure::Lasting(_)) { LONG_PAUSE } else { PAUSE };
         (address.open, address.dial_at) = (None, self.now.saturating_add(pause));
         self.fail_address(link.address, failure);
+        self.offer_addresses();
     }
 
     fn fail_address(&mut self, at: Option<NodeId>, failure: Failure) {
@@ -191,7 +231,7 @@ impl<T> Client<T> {
             return CallError::TimedOut;
         }
         // One address of another cluster proves nothing while the client's own nodes are only down.
-        let refusals = || self.addresses.values().map(Address::refusal);
+        let refusals = || self.addresses.values().filter(|it| !it.is_learned).map(Address::refusal);
         let is_telling =
             |it: &&CallError| !matches!(it, CallError::OtherCluster(_)) || refusals().all(|it| it.is_some());
         if let Some(refusal) = refusals().flatten().find(is_telling) {
@@ -200,8 +240,10 @@ impl<T> Client<T> {
         let line = |address: &Address| match &address.failure {
             Some(Failure::Silent(why) | Failure::Passing(why)) => format!("{}: {why}", address.text),
             Some(Failure::Lasting(CallError::OtherCluster(why))) => why.clone(),
-            Some(Failure::Lasting(_)) | None => format!("{}: no answer yet", address.text),
+            Some(Failure::Lasting(error)) => format!("{}: {error}", address.text),
+            None => format!("{}: no answer yet", address.text),
         };
-        CallError::Unreachable(Vec::from_iter(self.addresses.values().map(line)).join("; "))
+        let tried = self.addresses.values().filter(|it| !it.is_learned || it.failure.is_some());
+        CallError::Unreachable(Vec::from_iter(tried.map(line)).join("; "))
     }
 }

@@ -6,6 +6,7 @@ use core::fmt;
 
 use crate::clerk;
 use crate::raft::ConfigError;
+use crate::remote::known_doors::Protection;
 use crate::remote::wire::MAX_TOKEN;
 use crate::time::Micros;
 use crate::typed::{self, calls::Interface};
@@ -30,6 +31,8 @@ pub struct Config {
     pub call_timeout: Micros,
     /// Returns the feature level of an encoded command.
     pub(in crate::remote) level_of: fn(&[u8]) -> u64,
+    /// `None` if the client uses only its `addresses`. Only its driver can know whether others are safe.
+    pub(in crate::remote) protection: Option<Protection>,
 }
 
 impl fmt::Debug for Config {
@@ -52,6 +55,7 @@ impl Config {
             token: String::new(),
             call_timeout: 10_000_000,
             level_of: |_| 0,
+            protection: None,
         }
     }
 
@@ -60,6 +64,11 @@ impl Config {
     #[must_use]
     pub fn with_levels_of<I: Interface>(self) -> Self {
         Self { level_of: |command| typed::decode_checked(command).map_or(0, |it| I::level_of(&it)), ..self }
+    }
+
+    /// Lets the client use the doors that the members publish, if its connections are TCP with this `protection`.
+    pub(crate) fn learning(self, protection: Option<Protection>) -> Self {
+        Self { protection, ..self }
     }
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {

@@ -117,6 +117,11 @@ impl<T> Client<T> {
                     return Err(failure_of(address, reason, why, is_open));
                 }
                 (Some(Notice::Pulse), true) => {}
+                (Some(Notice::Doors(list)), true) => {
+                    if let Some(at) = link.address {
+                        self.learn(at, &list);
+                    }
+                }
                 (Some(Notice::Answer(attempt, answer)), true) => {
                     let Some(kind) =
                         link.sent.get(attempt).map(|it| it.0).filter(|it| it.may_end_with(&answer))
@@ -144,7 +149,7 @@ impl<T> Client<T> {
         if let (Some(at), Answer::Outcome(Outcome::Refused(Refused::TimedOut) | Outcome::Undetermined)) =
             (address, &answer)
         {
-            self.start_over(at);
+            self.leave(at);
         }
         self.events.push(match answer {
             Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
@@ -213,6 +218,10 @@ impl<T> Endpoint for Client<T> {
 
     fn connected(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return self.actions.push(Action::Close(id)) };
+        // The link was retired during its dial, and its address may not be fit for the present token.
+        if link.address.is_none() {
+            return self.closed(id, "");
+        }
         link.pipe.send(self.greeting.clone());
         link.pipe.flush();
         self.actions.push(Action::Write(id));

@@ -5,10 +5,12 @@
 //! | `mod.rs` | the machine, its calls and its steps |
 //! | `config.rs` | the settings |
 //! | `addresses.rs` | decides when an address is dialled, and remembers why it has failed |
+//! | `learned.rs` | does the same for the addresses that doors have listed |
 //! | `links.rs` | the messages on one connection |
 
 mod addresses;
 mod config;
+mod learned;
 mod links;
 
 use alloc::collections::BTreeMap;
@@ -21,6 +23,7 @@ use bytes::Buf;
 use self::addresses::{Address, Failure};
 pub use self::config::Config;
 use self::links::Link;
+use super::known_doors::KnownDoors;
 use super::wire::{self, Ask, Greeting, Question};
 use super::{Action, SECOND, TICK};
 use crate::clerk::batches::{Load, READS, WRITES};
@@ -30,6 +33,7 @@ use crate::node::embedded::gathering::Gathering;
 use crate::raft::{ConfigError, NodeId};
 use crate::replica::{Key, Request};
 use crate::time::{Micros, earliest};
+use crate::watches;
 
 /// The longest time for which requests wait for those of other callers.
 const GATHERING: Micros = 1_000;
@@ -55,7 +59,10 @@ pub struct Client<T = u64> {
     clerk_wake: Option<Micros>,
 
     level_of: fn(&[u8]) -> u64,
-    /// The addresses, by the numbers under which the clerk knows them.
+    /// The addresses of the settings, and those that doors have listed.
+    given: Vec<String>,
+    known: Option<KnownDoors>,
+    /// The addresses of both kinds, by the numbers under which the clerk knows them.
     addresses: BTreeMap<NodeId, Address>,
     links: BTreeMap<LinkId, Link>,
     last_link: LinkId,
@@ -117,6 +124,8 @@ impl<T> Client<T> {
             answered: 0,
             actions: Vec::new(),
             level_of: config.level_of,
+            given: Vec::new(),
+            known: config.protection.map(KnownDoors::new),
             addresses: BTreeMap::new(),
             greeting: Greeting {
                 version: wire::VERSION,
@@ -161,7 +170,7 @@ impl<T> Client<T> {
     pub fn watch(&mut self, tag: T, query: &[u8], last: &[u8]) {
         // The clerk repeats a `ReadLocal` as it repeats a read, but keeps it out of its windows, which a call that waits on
         // purpose would shrink. So that request carries a watch as far as `ask_of`.
-        let carried = [&wire::hash(last).to_le_bytes(), query].concat();
+        let carried = [&watches::hash(last).to_le_bytes(), query].concat();
         self.events.push(Event::Call { tag, call: Call::Other(Request::ReadLocal(carried.into())) });
     }
 

@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use super::Door;
 use super::connection::{Connection, Stage};
-use super::topics::Watch;
 use crate::clerk::{Call, CallError};
 use crate::codec::frame::FrameError;
 use crate::node::LinkId;
@@ -17,6 +16,7 @@ use crate::remote::Action;
 use crate::remote::pipe::CHUNK;
 use crate::remote::wire::{Answer, Ask, MAX_REPLY, Notice, Question};
 use crate::replica::{Outcome, Owner, Refused, Request};
+use crate::watches::Watch;
 
 const TOO_LONG: &[u8] = b"\xffit has more than 1 GiB, which no client takes";
 
@@ -139,7 +139,7 @@ impl Door {
     }
 
     fn call(&mut self, connection: &mut Connection, id: u64, call: Call, purpose: Purpose) {
-        let reserved = connection.share.begin_call();
+        let reserved = connection.share.window.begin_call();
         self.totals.reserved += reserved;
         self.last_tag += 1;
         self.calls.insert(self.last_tag, InProgress { link: connection.link, id, reserved, purpose });
@@ -148,7 +148,10 @@ impl Door {
 
     pub(super) fn take_results(&mut self) {
         let mut results = mem::take(&mut self.results);
-        for (tag, mut result) in results.drain(..) {
+        for (tag, result) in results.drain(..) {
+            // A watch compares the hashes of what its client gets, so the topics too must see the reply without the
+            // message.
+            let mut result = super::panics::without_message(result);
             if matches!(&result, Ok(Outcome::Reply(reply)) if reply.len() > MAX_REPLY) {
                 result = Ok(Outcome::Reply(Bytes::from_static(TOO_LONG)));
             }
@@ -173,7 +176,7 @@ impl Door {
         mut result: Result<Outcome, CallError>,
     ) {
         let len = if let Ok(Outcome::Reply(reply)) = &result { reply.len() } else { 0 };
-        connection.share.end_call(call.reserved, len);
+        connection.share.window.end_call(call.reserved, len);
         let has_effect = matches!(call.purpose, Purpose::Write);
         match call.purpose {
             Purpose::Read | Purpose::Write => {}

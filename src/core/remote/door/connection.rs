@@ -11,7 +11,7 @@ use crate::clerk::CallError;
 use crate::codec::frame::{Decoder, FrameError};
 use crate::node::LinkId;
 use crate::remote::pipe::{CHUNK, Pipe};
-use crate::remote::wire::{Greeting, MAX_HEAD, Notice, Reason, VERSION};
+use crate::remote::wire::{Greeting, HAS_DOORS, MAX_HEAD, Notice, Reason, VERSION};
 use crate::remote::{Action, SECOND};
 use crate::time::Micros;
 
@@ -61,6 +61,8 @@ pub(super) struct Connection {
     pub(super) pipe: Pipe,
     pub(super) share: Share,
     pub(super) is_admin: bool,
+    /// Whether the client's version of the protocol has the list of doors.
+    pub(super) reads_doors: bool,
     /// The id of the order in progress.
     pub(super) order: Option<u64>,
     pub(super) is_stirred: bool,
@@ -103,6 +105,7 @@ impl Connection {
             pipe: Pipe::new(),
             share: Share::new(),
             is_admin: false,
+            reads_doors: false,
             order: None,
             is_stirred: false,
             is_in_line: false,
@@ -160,7 +163,7 @@ impl Connection {
     }
 
     const fn awaits_an_answer(&self) -> bool {
-        self.share.calls + self.share.watches > 0 || self.order.is_some()
+        self.share.window.calls() + self.share.watches > 0 || self.order.is_some()
     }
 }
 
@@ -180,6 +183,7 @@ impl Door {
         match self.admit(greeting, clients) {
             Ok((Greeting { version, token, is_admin, .. }, cluster)) => {
                 connection.is_admin = is_admin;
+                connection.reads_doors = version >= HAS_DOORS;
                 self.strangers.remove(&connection.link);
                 (connection.stage, connection.age) = (Stage::Open { token }, 0);
                 connection.sending.complete();
@@ -189,6 +193,7 @@ impl Door {
                     connection,
                     Notice::Welcome { version: version.min(VERSION), cluster, max_command },
                 );
+                self.tell_siblings(connection);
             }
             Err((reason, why)) => self.hang_up(connection, reason, why),
         }

@@ -26,7 +26,7 @@ impl DoorCounts {
             Notice::Answer(_, Answer::Rejected(CallError::Denied(_))) => Reason::Denied as usize,
             Notice::Answer(_, Answer::Outcome(Outcome::Refused(Refused::Busy))) => 4,
             Notice::Answer(_, Answer::Outcome(Outcome::Session(SessionError::TooMany))) => 5,
-            Notice::Answer(..) | Notice::Welcome { .. } | Notice::Pulse => return,
+            Notice::Answer(..) | Notice::Welcome { .. } | Notice::Pulse | Notice::Doors(_) => return,
         };
         self.refusals[reason] += 1;
     }

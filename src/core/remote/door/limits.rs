@@ -1,9 +1,8 @@
 //! Bounds the memory that clients can make a door hold. At a limit, the door stops reading from a connection.
 //!
-//! The length of a reply is known only when the node has made it. So each call *reserves* the length of its connection's
-//! recent replies, and a new connection begins with one call at a time. If 1,000 clients ask for a megabyte each and
-//! never read, each gets one call, and then waits. The guess may still be wrong, so far above the budget a long reply is
-//! dropped. Its client asks again, which is safe for a write too.
+//! Each connection has a [`Window`], in which a call reserves the length of its reply. If 1,000 clients ask for a
+//! megabyte each and never read, each gets one call, and then waits. The guess may still be wrong, so far above the
+//! budget a long reply is dropped. Its client asks again, which is safe for a write too.
 //!
 //! A connection with short replies may always have a few calls, so stalled clients delay only those with long replies, and
 //! only until they are dropped (`connection.rs`).
@@ -14,13 +13,12 @@ use super::Door;
 use super::connection::{Connection, Stage};
 use crate::node::LinkId;
 use crate::remote::pipe::CHUNK;
+use crate::watches::{REPLY_BYTES as OWN_REPLIES, Window};
 
-/// The most calls in progress for one connection, and for all. The node takes twice as many, so its own callers go on.
-const OWN_CALLS: usize = 1 << 10;
+/// The most calls in progress for all connections. The node takes twice as many, so its own callers go on.
 const ALL_CALLS: usize = 1 << 15;
 
-/// The bytes of unwritten and reserved replies for one connection, and for all.
-const OWN_REPLIES: usize = 4 << 20;
+/// The bytes of unwritten and reserved replies for all connections.
 const ALL_REPLIES: usize = 64 << 20;
 
 /// The length up to which a reply is short, and the bytes of such replies that a connection may always have.
@@ -30,9 +28,8 @@ const LEAST_REPLIES: usize = 16 << 10;
 /// The bytes of the long requests that are being received.
 const ALL_UPLOADS: usize = 64 << 20;
 
-/// The bytes of the watches of one connection, and of all.
+/// The bytes of the watches of one connection.
 const OWN_WATCHES: usize = 1 << 20;
-const ALL_WATCHES: usize = 64 << 20;
 
 fn has_limits() -> bool {
     !planted!("door-has-no-limits")
@@ -54,14 +51,9 @@ impl Totals {
     }
 }
 
-/// What one connection holds. The reads for all watches together have a share too.
+/// What one connection holds.
 pub(super) struct Share {
-    pub(super) calls: usize,
-    /// The most calls in progress. Each answer adds one.
-    window: usize,
-    /// The bytes that the next call reserves, and those that the calls in progress have reserved.
-    expected: usize,
-    reserved: usize,
+    pub(super) window: Window,
     /// The length of the long request that the connection may receive, or 0.
     pub(super) upload: usize,
     /// The bytes of its watches.
@@ -72,41 +64,7 @@ pub(super) struct Share {
 
 impl Share {
     pub(super) const fn new() -> Self {
-        Self {
-            calls: 0,
-            window: 1,
-            expected: 0,
-            reserved: 0,
-            upload: 0,
-            watches: 0,
-            is_starved: false,
-            wants_upload: false,
-        }
-    }
-
-    /// Counts a new call, and returns the bytes that it reserves.
-    pub(super) const fn begin_call(&mut self) -> usize {
-        self.calls += 1;
-        self.reserved += self.expected;
-        self.expected
-    }
-
-    /// Ends a call that had `reserved` some bytes, and whose reply has `len`.
-    pub(super) fn end_call(&mut self, reserved: usize, len: usize) {
-        self.calls -= 1;
-        self.reserved -= reserved;
-        self.window = OWN_CALLS.min(self.window + 1);
-        self.expect(len);
-    }
-
-    /// Notes that a reply had `len` bytes.
-    pub(super) fn expect(&mut self, len: usize) {
-        self.expected = len.max(self.expected - self.expected / 8);
-    }
-
-    /// Returns whether another call fits into this share, beside `held` bytes of unwritten replies.
-    pub(super) const fn has_room(&self, held: usize) -> bool {
-        self.calls < self.window && held + self.reserved < OWN_REPLIES
+        Self { window: Window::new(), upload: 0, watches: 0, is_starved: false, wants_upload: false }
     }
 }
 
@@ -125,12 +83,12 @@ impl Door {
             return true;
         }
         let share = &mut connection.share;
-        let held = connection.pipe.held() + share.reserved;
-        if !share.has_room(connection.pipe.held()) {
+        let held = connection.pipe.held() + share.window.reserved();
+        if !share.window.has_room(connection.pipe.held()) {
             return false;
         }
-        let may_call = share.calls == 0 || self.calls.len() < ALL_CALLS;
-        if self.has_shared_room() || (may_call && share.expected <= SHORT && held < LEAST_REPLIES) {
+        let may_call = share.window.calls() == 0 || self.calls.len() < ALL_CALLS;
+        if self.has_shared_room() || (may_call && share.window.expected() <= SHORT && held < LEAST_REPLIES) {
             return true;
         }
         if !mem::replace(&mut share.is_starved, true) {
@@ -140,7 +98,7 @@ impl Door {
     }
 
     pub(super) fn has_room_to_watch(&self, connection: &Connection) -> bool {
-        connection.share.watches < OWN_WATCHES && self.topics.bytes() < ALL_WATCHES
+        connection.share.watches < OWN_WATCHES && self.topics.has_room()
     }
 
     /// Returns whether a watch may be told a reply of `len` bytes. Half of a connection's share stays for its calls.

@@ -11,7 +11,8 @@
 //! | `calls.rs` | checks requests, passes them to the node, and answers them |
 //! | `orders.rs` | does the same for the orders of administrators |
 //! | `watches.rs` | checks and answers watches |
-//! | `topics.rs`, `turns.rs` | decides when a watched query is read; a queue that is fair to connections |
+//! | `panics.rs` | keeps the message of a panic from clients |
+//! | `siblings.rs` | tells clients of the doors of the other members |
 //! | `limits.rs` | decides when the door takes more from a connection |
 //! | `counts.rs` | the metrics |
 
@@ -20,8 +21,8 @@ mod connection;
 mod counts;
 mod limits;
 mod orders;
-mod topics;
-mod turns;
+mod panics;
+mod siblings;
 mod watches;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,7 +36,7 @@ use self::calls::InProgress;
 use self::connection::{Connection, Stage};
 pub use self::counts::DoorCounts;
 use self::limits::Totals;
-use self::topics::Topics;
+use self::siblings::Siblings;
 use super::access::Judge;
 use super::wire::Reason;
 use super::{Access, Action, Endpoint, TICK};
@@ -46,6 +47,7 @@ use crate::replica::{Outcome, Supervisor};
 use crate::tags::Tagged;
 use crate::time::{Micros, earliest};
 use crate::typed::TypedMachine;
+use crate::watches::Topics;
 
 /// The connections above the limit, which exist to be told of that limit.
 const SPARE_CONNECTIONS: usize = 64;
@@ -65,6 +67,7 @@ pub struct Door {
     max_connections: usize,
     judge: Judge,
     standing: Standing,
+    siblings: Siblings,
 
     connections: BTreeMap<LinkId, Connection>,
     last_link: LinkId,
@@ -118,6 +121,7 @@ impl Door {
             name: cluster.into(),
             max_command,
             max_connections: access.max_connections,
+            siblings: Siblings::new(access.allows()),
             judge: Judge::new(access, |it| S::is_for_clients(it).then(|| S::level(it)), supervisor),
             standing: Standing::default(),
             connections: BTreeMap::new(),

@@ -5,12 +5,12 @@ use bytes::Bytes;
 
 use super::calls::answer_of;
 use super::connection::{Connection, Stage};
-use super::topics::{News, OVERHEAD, Watch};
 use super::{Door, PER_STEP};
 use crate::clerk::{Call, CallError};
 use crate::remote::Action;
 use crate::remote::wire::Notice;
 use crate::replica::{Outcome, Refused};
+use crate::watches::{News, OVERHEAD, Watch};
 
 impl Door {
     pub(super) fn begin_watch(
@@ -54,7 +54,7 @@ impl Door {
         let result = match result {
             // The client asks again, and that request waits for its turn.
             Some(Ok(Outcome::Reply(reply))) if !self.has_room_to_tell(connection, reply.len()) => {
-                connection.share.expect(reply.len());
+                connection.share.window.expect(reply.len());
                 unchanged
             }
             Some(result) => {

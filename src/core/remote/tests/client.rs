@@ -6,23 +6,27 @@ use crate::remote::{Client, Config};
 use crate::typed::calls::Interface;
 
 /// A client whose doors the test plays.
-struct Caller {
-    client: Client,
+pub(super) struct Caller {
+    pub(super) client: Client,
     now: Micros,
     /// The latest link to each address.
-    links: BTreeMap<String, LinkId>,
-    results: Vec<Result<Outcome, CallError>>,
+    pub(super) links: BTreeMap<String, LinkId>,
+    pub(super) results: Vec<Result<Outcome, CallError>>,
     has_ended: bool,
 }
 
 impl Caller {
     fn new() -> Self {
-        let client = Client::new(Config::new("shop", ["a", "b"]), 1).expect("valid settings");
+        Self::with(Config::new("shop", ["a", "b"]))
+    }
+
+    pub(super) fn with(config: Config) -> Self {
+        let client = Client::new(config, 1).expect("valid settings");
         Self { client, now: 0, links: BTreeMap::new(), results: Vec::new(), has_ended: false }
     }
 
     /// Runs the client for `time`.
-    fn run(&mut self, time: Micros) {
+    pub(super) fn run(&mut self, time: Micros) {
         let end = self.now + time;
         while let Some(at) = self.client.deadline().filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -41,12 +45,12 @@ impl Caller {
         self.now = end;
     }
 
-    fn call(&mut self, call: Call) {
+    pub(super) fn call(&mut self, call: Call) {
         self.client.call(0, call);
         self.run(0);
     }
 
-    fn tell(&mut self, address: &str, notice: Notice) {
+    pub(super) fn tell(&mut self, address: &str, notice: Notice) {
         feed(&mut self.client, self.links[address], &encoded(notice));
         self.run(0);
     }
@@ -56,7 +60,7 @@ impl Caller {
         assert_eq!(drain(&mut self.client, self.links[address]), greeting("shop", ""));
     }
 
-    fn welcome(&mut self, address: &str, cluster: u128) {
+    pub(super) fn welcome(&mut self, address: &str, cluster: u128) {
         self.connect(address);
         self.tell(address, Notice::Welcome { version: 1, cluster, max_command: 10 });
     }
@@ -69,7 +73,7 @@ impl Caller {
         Question::decode(frame.clone()).expect("a request")
     }
 
-    fn answer(&mut self, address: &str, answer: Answer) -> Ask {
+    pub(super) fn answer(&mut self, address: &str, answer: Answer) -> Ask {
         let Question { id, ask } = self.question(address);
         self.tell(address, Notice::Answer(id, answer));
         ask

@@ -3,8 +3,8 @@ use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::*;
 use crate::planted::assert_fails;
-use crate::remote::wire::hash;
 use crate::replica::Request;
+use crate::watches::hash;
 
 fn is_denied(answer: &Answer) -> bool {
     matches!(answer, Answer::Rejected(CallError::Denied(_)))

@@ -1,7 +1,7 @@
 use super::watches::watch;
 use super::*;
 use crate::planted::assert_fails;
-use crate::remote::wire::hash;
+use crate::watches::hash;
 
 fn reads(count: u64, query: u8) -> Vec<u8> {
     (1..=count).flat_map(|id| encoded(Question { id, ask: Ask::Read { query: number(query) } })).collect()

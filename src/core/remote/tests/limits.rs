@@ -111,7 +111,7 @@ fn long_requests_take_turns_and_short_ones_pass_them() {
 #[test]
 fn watches_of_one_connection_are_limited() {
     let mut rig = Rig::new(Access::anyone());
-    let (link, seen) = (rig.open(""), crate::remote::wire::hash(b"\x01"));
+    let (link, seen) = (rig.open(""), crate::watches::hash(b"\x01"));
     let accepted = (0..10_000).take_while(|_| {
         rig.ask(link, Ask::Watch { seen, wait: 1_000_000, query: number(2) });
         rig.door.output(link).next().is_none()

@@ -3,6 +3,7 @@
 mod client;
 mod door;
 mod fairness;
+mod learned;
 mod limits;
 mod orders;
 mod watches;

@@ -95,7 +95,8 @@ fn administrator_makes_no_calls_and_gives_one_order_at_a_time() {
 #[test]
 fn orders_and_keyed_writes_have_their_golden_bytes() {
     let mut conversation = Conversation::new("shop", "ops").unwrap();
-    let mut all = Vec::from([conversation.take_output()]);
+    let of_version_1 = Greeting { version: 1, cluster: "shop".into(), token: "ops".into(), is_admin: true };
+    let (mut all, present) = (Vec::from([encoded(of_version_1)]), conversation.take_output());
     for order in all_orders() {
         conversation.give(&order);
         all.push(conversation.take_output());
@@ -108,4 +109,5 @@ fn orders_and_keyed_writes_have_their_golden_bytes() {
     let hex = |frame: &Vec<u8>| frame.iter().map(|it| alloc::format!("{it:02x}")).collect::<String>() + "\n";
     let text: String = all.iter().map(hex).collect();
     assert!(include_str!("../golden.txt").contains(&text), "the frames are now:\n{text}");
+    assert!(include_str!("../golden.txt").contains(&hex(&present)), "the greeting is now {}", hex(&present));
 }

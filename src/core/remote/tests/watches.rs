@@ -1,6 +1,6 @@
 use super::*;
 use crate::planted::assert_fails;
-use crate::remote::wire::hash;
+use crate::watches::hash;
 
 pub(super) fn watch(seen: &[u8], query: u8) -> Ask {
     Ask::Watch { seen: hash(seen), wait: 2_000_000, query: number(query) }

@@ -10,7 +10,7 @@ fn questions() -> Vec<Question> {
         Ask::Close { session: 9 },
         Ask::Write { session: 9, seq: 3, ack: 2, command: Bytes::from_static(b"\x63put") },
         Ask::Read { query: query.clone() },
-        Ask::Watch { seen: crate::remote::wire::hash(b"\x01"), wait: 2_500_000, query },
+        Ask::Watch { seen: crate::watches::hash(b"\x01"), wait: 2_500_000, query },
     ];
     (1..).zip(asks).map(|(id, ask)| Question { id, ask }).collect()
 }

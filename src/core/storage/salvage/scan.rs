@@ -23,7 +23,8 @@ use crate::storage::{BackupError, BackupMeta, FileName, FoundPromises, Identity,
 
 const HEADER: u64 = BLOCK as u64;
 
-const IN_DATABASE: &str = "was never written, because this node's state is in a database; use the command recover of its program, or Recovery::read_on_disk";
+const IN_DATABASE: &str = "was never written, because this node's state is in a database; use the command recover \
+                           of its program, or Recovery::read_on_disk";
 
 /// A place in a directory that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]

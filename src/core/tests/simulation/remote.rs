@@ -37,7 +37,10 @@ fn call_at_random(world: &mut World, client: usize) {
 /// Runs three clients and a watcher through all faults, and then founds the cluster again under their feet. Returns the
 /// number of their writes that were acknowledged, and of the undetermined ones that a read has shown as done and not done.
 fn run(seed: u64) -> [usize; 3] {
-    let mut world = World::random(seed);
+    run_in(World::random(seed), seed)
+}
+
+fn run_in(mut world: World, seed: u64) -> [usize; 3] {
     world.session_ttl_ms = world.rng.chance(1, 4).then_some(1_500);
     world.add_cluster(3, if seed % 4 == 3 { Build::Database } else { Build::Model });
     world.form();
@@ -124,6 +127,38 @@ fn remote_clients_keep_their_promises_under_random_faults() {
         "{writes} writes were acknowledged; reads have shown {done} others as done, and {lost} as not done"
     );
     assert!(seeds(6).count() < 6 || (done > 0 && lost > 0), "{totals:?}");
+}
+
+#[test]
+fn clients_with_one_address_keep_their_promises_under_random_faults() {
+    for seed in seeds(3) {
+        let mut world = World::random(seed);
+        world.remote.learns_doors = true;
+        run_in(world, seed);
+    }
+}
+
+#[test]
+fn client_with_one_address_outlives_a_node_that_is_killed_or_cut_off() {
+    for is_killed in [true, false] {
+        let mut world = World::empty(1);
+        world.remote.learns_doors = true;
+        world.add_cluster(3, Build::Model);
+        world.form();
+        let client = world.add_client("ann", 0, 10 * SECOND);
+        let mut writes = vec![world.call(client, Op::Write(0))];
+        world.finish_calls();
+        if is_killed {
+            world.kill(0);
+        } else {
+            world.hosts[0].cut_until = world.now + 100 * SECOND;
+        }
+        // The node that is cut off drops the reports of the others meanwhile.
+        world.run_for(20 * SECOND);
+        writes.push(world.call(client, Op::Write(0)));
+        world.finish_calls();
+        assert!(writes.iter().all(|it| is_done(&world.calls.all[*it])), "{}", world.report());
+    }
 }
 
 #[test]

@@ -108,7 +108,10 @@ fn calls_in_progress_delay_a_stop_by_at_most_two_election_timeouts() {
 #[test]
 fn watch_delays_no_stop() {
     let mut hosts = Hosts::of(1);
-    hosts[1].read_for_watch(1, "all".into(), 99);
+    let Ok(Outcome::Reply(last)) = hosts.call(1, Call::Read("all".into())) else { panic!("no reply") };
+    hosts[1].watch_query(1, "all".into(), &last);
+    hosts.run_for(100_000);
+    assert_eq!(hosts.at_once(1), None);
     hosts[1].stop();
     hosts.step(1);
     hosts.run_for(10_000);

@@ -16,7 +16,10 @@ fn refusal_between_two_steps_asks_for_a_step_even_after_the_end() {
 
 /// Adds a read to the clerk's open batch, without a step of the node.
 fn batch_read(machine: &mut Embedded<Tape>) {
-    machine.clerk.step(machine.now.mono, clerk::Event::Call { tag: 1, call: Call::Read("all".into()) });
+    machine.clerk.step(
+        machine.now.mono,
+        clerk::Event::Call { tag: crate::node::embedded::Caller::Program(1), call: Call::Read("all".into()) },
+    );
 }
 
 #[test]

@@ -104,7 +104,8 @@ impl World {
 
     /// Adds the founders of a new cluster, with the default settings and with ids from 1 on. Returns their hosts.
     pub fn add_cluster(&mut self, count: usize, build: Build) -> Vec<usize> {
-        let founders = Vec::from_iter((1..).zip((self.hosts.len()..).map(address)).take(count));
+        let founders =
+            Vec::from_iter((1..).zip((self.hosts.len()..).map(|it| self.first_address(it))).take(count));
         let cluster = self.add_history();
         let settings = |(id, _)| Settings {
             cluster,
@@ -127,7 +128,7 @@ impl World {
 
     pub fn add_host(&mut self, settings: Settings) -> usize {
         let host = self.hosts.len();
-        self.hosts.push(Host::new(settings, address(host)));
+        self.hosts.push(Host::new(settings, self.first_address(host)));
         self.hosts[host].clock.origin = self.rng.below(1_000 * SECOND);
         self.wipe(host);
         host
@@ -202,6 +203,7 @@ impl World {
             }
         }
         *process = Some(process::start(settings.build, config, database, clock.read(self.now)));
+        self.publish_door(host);
     }
 
     pub fn start_all(&mut self) {

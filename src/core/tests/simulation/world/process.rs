@@ -9,6 +9,7 @@ use quorate_core::contract::Monitor;
 use quorate_core::internal::embed;
 use quorate_core::internal::methods::*;
 use quorate_core::internal::sim_parts::journal::Files;
+use quorate_core::internal::{DoorDirectory, DoorPort};
 use quorate_core::node::embedded::Standing;
 use quorate_core::node::embedded::{Action, Config, Embedded, Freshness, Health};
 use quorate_core::node::{self, Event, Fault, LinkId, Status};
@@ -92,6 +93,8 @@ pub trait Process {
     fn status(&self) -> Status;
     fn health(&self) -> Health;
     fn standing(&self) -> Standing;
+    fn publish_door(&mut self, port: DoorPort);
+    fn new_door_directory(&self, known: Option<&DoorDirectory>) -> Option<DoorDirectory>;
     /// Returns the node's Raft, its status and the digest of its state, once it is a member.
     fn consensus(&self) -> Option<(&Raft, raft::Status, u128)>;
     /// Returns the state, unless there is none or another thread has it.
@@ -270,6 +273,14 @@ impl<S: State> Process for Running<S> {
 
     fn standing(&self) -> Standing {
         self.machine.standing()
+    }
+
+    fn publish_door(&mut self, port: DoorPort) {
+        self.machine.publish_door(port);
+    }
+
+    fn new_door_directory(&self, known: Option<&DoorDirectory>) -> Option<DoorDirectory> {
+        self.machine.new_door_directory(known)
     }
 
     fn consensus(&self) -> Option<(&Raft, raft::Status, u128)> {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{Buf, Bytes};
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::methods::*;
-use quorate_core::internal::read_reply;
+use quorate_core::internal::{DoorDirectory, Protection, read_reply};
 use quorate_core::node::LinkId;
 use quorate_core::remote::Access;
 use quorate_core::remote::{Action, Client, Config, Door, Endpoint};
@@ -27,14 +27,21 @@ pub(super) const FIRST_TAG: usize = 1 << 31;
 /// The tag of a client's watch.
 const WATCH: usize = usize::MAX;
 
+/// The port of each host whose door is published.
+const PORT: u16 = 7;
+
 /// The cost of the writes that no user may make.
 pub const DENIED: Micros = 666;
 
 #[derive(Default)]
 pub struct Remote {
     pub clients: Vec<Caller>,
-    /// The doors by their hosts. A door opens with the first connection to it.
+    /// Whether each node publishes its door, and each client is given only one address.
+    pub learns_doors: bool,
+    /// The doors by their hosts. A door that is not published opens with the first connection to it.
     doors: BTreeMap<usize, Door>,
+    /// The directory that each published door knows.
+    directories: BTreeMap<usize, DoorDirectory>,
     wires: Vec<Wire>,
 }
 
@@ -126,8 +133,10 @@ fn take_output(endpoint: &mut impl Endpoint, link: LinkId) -> Bytes {
 impl World {
     /// Adds a client whose token is its `user`, and which tries the hosts from `first` on. Returns its number.
     pub fn add_client(&mut self, user: &str, first: usize, timeout: Micros) -> usize {
-        let hosts = (first..).take(self.hosts.len()).map(|it| &self.hosts[it % self.hosts.len()].address);
-        let mut config = Config::new("", hosts);
+        let count = if self.remote.learns_doors { 1 } else { self.hosts.len() };
+        let hosts = (first..).take(count).map(|it| &self.hosts[it % self.hosts.len()].address);
+        let mut config =
+            Config::new("", hosts).learning(self.remote.learns_doors.then_some(Protection::Waived));
         config.token = user.into();
         config.call_timeout = timeout;
         let machine = Client::new(config, self.rng.next_u64().into()).expect("valid settings");
@@ -160,6 +169,32 @@ impl World {
         }
     }
 
+    /// Returns the address of a new host. Only a member with a `host:port` can publish a door.
+    pub(super) fn first_address(&self, host: usize) -> String {
+        let name = super::address(host);
+        if self.remote.learns_doors { format!("{name}:{PORT}") } else { name }
+    }
+
+    /// Opens the door of a node that has just started. The door shares the address of its host with the port for peers.
+    pub(super) fn publish_door(&mut self, host: usize) {
+        if self.remote.learns_doors {
+            let port = self.door(host).listen_at(([0; 4], PORT).into(), false);
+            self.hosts[host].process.as_mut().expect("it has just started").publish_door(port);
+        }
+    }
+
+    fn door(&mut self, host: usize) -> &mut Door {
+        self.remote.doors.entry(host).or_insert_with(|| {
+            if self.hosts[host].settings.build == Build::Coordinator {
+                return Door::new::<Typed<Coordinator>>("", 16 << 20, Access::anyone(), SUPERVISOR);
+            }
+            let access = Access::new(|token| Some(token.into()))
+                .commands(|_, command| !matches!(command, Command::Costly(_, DENIED)))
+                .queries(|_, _| true);
+            Door::new::<Typed<Ledger<Command, 0>>>("", 16 << 20, access, SUPERVISOR)
+        })
+    }
+
     pub(super) fn close_door(&mut self, host: usize) {
         self.remote.doors.remove(&host);
         for at in 0..self.remote.wires.len() {
@@ -178,7 +213,7 @@ impl World {
 
     /// Delivers what has arrived, and steps the machines that are due.
     pub(super) fn step_remote(&mut self) {
-        let (now, Remote { clients, doors, wires }) = (self.now, &mut self.remote);
+        let (now, Remote { clients, doors, wires, .. }) = (self.now, &mut self.remote);
         for Wire { client, host, links, queues, .. } in wires.iter_mut() {
             deliver(&mut queues[0], now, Some(&mut clients[*client].machine).zip(links[0]));
             deliver(&mut queues[1], now, doors.get_mut(host).zip(links[1]));
@@ -214,6 +249,13 @@ impl World {
     }
 
     fn step_door(&mut self, host: usize) {
+        if self.remote.learns_doors
+            && let Some(node) = &self.hosts[host].process
+            && let Some(directory) = node.new_door_directory(self.remote.directories.get(&host))
+        {
+            self.door(host).set_directory(&directory);
+            self.remote.directories.insert(host, directory);
+        }
         let Some(door) =
             self.remote.doors.get_mut(&host).filter(|it| it.deadline().is_some_and(|at| at <= self.now))
         else {
@@ -270,15 +312,7 @@ impl World {
         let Some(host) = self.host_at(address).filter(|it| self.hosts[*it].process.is_some()) else {
             return self.remote.clients[client].machine.closed(link, "refused");
         };
-        let door = self.remote.doors.entry(host).or_insert_with(|| {
-            if self.hosts[host].settings.build == Build::Coordinator {
-                return Door::new::<Typed<Coordinator>>("", 16 << 20, Access::anyone(), SUPERVISOR);
-            }
-            let access = Access::new(|token| Some(token.into()))
-                .commands(|_, command| !matches!(command, Command::Costly(_, DENIED)))
-                .queries(|_, _| true);
-            Door::new::<Typed<Ledger<Command, 0>>>("", 16 << 20, access, SUPERVISOR)
-        });
+        let door = self.door(host);
         let (links, shares_partitions) = ([Some(link), door.accept()], self.rng.chance(1, 2));
         let queues = Default::default();
         self.remote.wires.push(Wire {

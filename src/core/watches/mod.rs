@@ -1,7 +1,9 @@
 //! Decides when a watched query is read, and who is told the reply.
 //!
 //! A watch follows a query and not the log. So it reveals only what that query may, resumes at any node, and costs a
-//! client that lags nothing. All watches of equal queries form one *topic*, and share its reads.
+//! client that lags nothing. All watches of equal queries form one *topic*, and share its reads. Each door has its
+//! [`Topics`] for its clients, and an embedded node has its own for the callers in its program, who count as one
+//! connection.
 //!
 //! ```text
 //!  new ──► queued ──► being read ──► resting ──► forgotten, once it has no watcher
@@ -12,6 +14,11 @@
 //!
 //! A watcher is told only of a read that has begun after its arrival. An earlier read may be older than the reply that the
 //! client has got from another node, and its watch would go back.
+//!
+//! `turns.rs` has a queue that is fair to connections, and `window.rs` bounds the reads in progress.
+
+mod turns;
+mod window;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -19,15 +26,16 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::limits::Share;
-use super::turns::Turns;
+use self::turns::Turns;
+pub(crate) use self::window::{REPLY_BYTES, Window};
 use crate::clerk::CallError;
-use crate::node::LinkId;
 use crate::raft::LogIndex;
-use crate::remote::wire;
 use crate::replica::Outcome;
 use crate::tags::Tagged;
 use crate::time::Micros;
+
+/// The number of a connection.
+type LinkId = u64;
 
 /// The least time between two looks at the resting topics, and so between two reads of a topic.
 const INTERVAL: Micros = 20_000;
@@ -36,7 +44,10 @@ const INTERVAL: Micros = 20_000;
 const MAX_WAIT: Micros = 60_000_000;
 
 /// The bytes that a topic or a watcher counts beside its query.
-pub(super) const OVERHEAD: usize = 128;
+pub(crate) const OVERHEAD: usize = 128;
+
+/// The bytes of all topics and watchers from which further watches are refused.
+const MAX_BYTES: usize = 64 << 20;
 
 /// The quick reads that may be in progress however few calls the clients make. Beyond that, watches get as many reads as
 /// there are calls.
@@ -50,16 +61,21 @@ const FIRST_WEIGHT: usize = 8;
 /// The longest pause between two reads of a slow query.
 const MAX_PAUSE: Micros = 2_000_000;
 
+/// Returns the hash by which replies are compared.
+pub(crate) fn hash(reply: &[u8]) -> u128 {
+    xxhash_rust::xxh3::xxh3_128(reply)
+}
+
 /// A client's request to watch a query.
-pub(super) struct Watch {
-    pub(super) link: LinkId,
-    pub(super) id: u64,
+pub(crate) struct Watch {
+    pub(crate) link: LinkId,
+    pub(crate) id: u64,
     /// The hash of the client's reply.
-    pub(super) seen: u128,
+    pub(crate) seen: u128,
     /// The time after which the client is told that nothing has changed.
-    pub(super) wait: Micros,
+    pub(crate) wait: Micros,
     /// The bytes of the connection's earlier watches.
-    pub(super) load: usize,
+    pub(crate) load: usize,
 }
 
 struct Watcher {
@@ -70,11 +86,11 @@ struct Watcher {
 }
 
 /// The end of a watch.
-pub(super) struct News {
-    pub(super) watch: Watch,
-    pub(super) query: Bytes,
+pub(crate) struct News {
+    pub(crate) watch: Watch,
+    pub(crate) query: Bytes,
     /// The result of the read, or `None` if nothing has changed.
-    pub(super) result: Option<Result<Outcome, CallError>>,
+    pub(crate) result: Option<Result<Outcome, CallError>>,
 }
 
 #[derive(Default)]
@@ -102,7 +118,7 @@ enum Stage {
     Resting,
 }
 
-pub(super) struct Topics {
+pub(crate) struct Topics {
     all: BTreeMap<Bytes, Topic>,
     /// The topics that wait for a read. Each waits in the queue of the watcher with the fewest watches. A topic that has
     /// moved to a shorter queue leaves an entry behind.
@@ -112,7 +128,7 @@ pub(super) struct Topics {
     weight: usize,
     /// The time of the quickest read so far, which a query without any cost would take too.
     quickest: Micros,
-    share: Share,
+    window: Window,
     resting: Vec<Bytes>,
     /// The applied index that all resting topics have seen, if there is one.
     settled: Option<LogIndex>,
@@ -128,14 +144,14 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             all: BTreeMap::new(),
             queued: Turns::default(),
             reads: Tagged::default(),
             weight: 0,
             quickest: Micros::MAX,
-            share: Share::new(),
+            window: Window::new(),
             resting: Vec::new(),
             settled: None,
             look_at: 0,
@@ -147,19 +163,29 @@ impl Topics {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    pub(super) const fn watchers(&self) -> usize {
+    pub(crate) const fn watchers(&self) -> usize {
         self.watchers
     }
 
-    pub(super) const fn bytes(&self) -> usize {
+    /// Returns the number of reads in progress.
+    pub(crate) const fn reads(&self) -> usize {
+        self.window.calls()
+    }
+
+    /// Returns whether another watch fits.
+    pub(crate) const fn has_room(&self) -> bool {
+        self.bytes() < MAX_BYTES
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes + self.watchers * OVERHEAD
     }
 
-    pub(super) fn add(&mut self, mut watch: Watch, query: Bytes, now: Micros) {
+    pub(crate) fn add(&mut self, mut watch: Watch, query: Bytes, now: Micros) {
         let topic = self.all.entry(query.clone()).or_insert_with_key(|query| {
             self.bytes += query.len() + OVERHEAD;
             Topic { load: usize::MAX, ..Topic::default() }
@@ -180,23 +206,23 @@ impl Topics {
     }
 
     /// Drops the watches of `link` at the next tick.
-    pub(super) fn forget(&mut self, link: LinkId) {
+    pub(crate) fn forget(&mut self, link: LinkId) {
         self.gone.insert(link);
     }
 
     /// Returns the time of the next look at the resting topics.
-    pub(super) fn wake_at(&self, now: Micros) -> Option<Micros> {
+    pub(crate) fn wake_at(&self, now: Micros) -> Option<Micros> {
         let at = if self.awaits_change(now) { now.saturating_add(INTERVAL) } else { self.look_at.max(now) };
         (!self.resting.is_empty()).then_some(at)
     }
 
     /// Returns whether the next entry that the node applies would begin a read at once.
-    pub(super) fn awaits_change(&self, now: Micros) -> bool {
+    pub(crate) fn awaits_change(&self, now: Micros) -> bool {
         !self.resting.is_empty() && self.settled.is_some() && self.look_at <= now
     }
 
     /// Queues the resting topics that may have changed, now that the node has `applied` its log.
-    pub(super) fn look(&mut self, now: Micros, applied: LogIndex) {
+    pub(crate) fn look(&mut self, now: Micros, applied: LogIndex) {
         if now < self.look_at || self.settled == Some(applied) || self.resting.is_empty() {
             return;
         }
@@ -217,17 +243,17 @@ impl Topics {
     }
 
     /// Returns whether a read can begin, while the clients have this number of other `calls` in progress. No read begins
-    /// while news waits, so the door holds the replies of at most one window of reads.
-    pub(super) fn may_read(&self, calls: usize) -> bool {
+    /// while news waits, so the owner holds the replies of at most one window of reads.
+    pub(crate) fn may_read(&self, calls: usize) -> bool {
         !self.queued.is_empty()
             && self.news.is_empty()
-            && self.share.calls < calls.max(LEAST_READS)
+            && self.reads() < calls.max(LEAST_READS)
             && self.weight < LEAST_READS.max(4 * calls)
-            && self.share.has_room(0)
+            && self.window.has_room(0)
     }
 
     /// Begins the read with this `tag`, and returns its query. Returns `None` if the next topic needs none.
-    pub(super) fn begin_read(&mut self, tag: u64, now: Micros, applied: LogIndex) -> Option<Bytes> {
+    pub(crate) fn begin_read(&mut self, tag: u64, now: Micros, applied: LogIndex) -> Option<Bytes> {
         let query = self.queued.pop()?;
         let topic = self.all.get_mut(&query).filter(|it| it.stage == Stage::Queued)?;
         if topic.watchers.is_empty() {
@@ -241,12 +267,12 @@ impl Topics {
         let weight = topic.took.map_or(FIRST_WEIGHT, weigh);
         self.weight += weight;
         (topic.stage, topic.applied, topic.began_at) = (Stage::Reading, Some(applied), now);
-        self.reads.insert(tag, (query.clone(), self.share.begin_call(), weight));
+        self.reads.insert(tag, (query.clone(), self.window.begin_call(), weight));
         Some(query)
     }
 
     /// Takes the `result` of the read with this `tag`.
-    pub(super) fn end_read(
+    pub(crate) fn end_read(
         &mut self,
         tag: u64,
         result: &Result<Outcome, CallError>,
@@ -256,13 +282,13 @@ impl Topics {
         let Some((query, reserved, weight)) = self.reads.remove(tag) else { return };
         self.weight -= weight;
         let reply = if let Ok(Outcome::Reply(reply)) = result { Some(reply) } else { None };
-        self.share.end_call(reserved, reply.map_or(0, Bytes::len));
+        self.window.end_call(reserved, reply.map_or(0, Bytes::len));
         let Some(topic) = self.all.get_mut(&query) else { return };
         let took = reply.map(|_| now - topic.began_at);
         if let Some(took) = took {
             (self.succeeded_at, self.quickest) = (now, self.quickest.min(took));
         }
-        (topic.stage, topic.known) = (Stage::Resting, reply.map(|it| wire::hash(it)));
+        (topic.stage, topic.known) = (Stage::Resting, reply.map(|it| hash(it)));
         // A pause as long as the read leaves the node half of its time, if the query is slow. A single slow read may only
         // have waited behind a slow command, so the shorter of the last two counts.
         let pause = mem::replace(&mut topic.took, took).min(took).unwrap_or(0);
@@ -288,7 +314,7 @@ impl Topics {
     }
 
     /// Ends the watches whose time is over, and forgets the topics without watchers.
-    pub(super) fn tick(&mut self, now: Micros) {
+    pub(crate) fn tick(&mut self, now: Micros) {
         let (gone, count) = (mem::take(&mut self.gone), self.all.len());
         self.all.retain(|query, topic| {
             let is_resting = topic.stage == Stage::Resting;
@@ -319,11 +345,11 @@ impl Topics {
         }
     }
 
-    pub(super) fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         !self.news.is_empty()
     }
 
-    pub(super) fn next_news(&mut self) -> Option<News> {
+    pub(crate) fn next_news(&mut self) -> Option<News> {
         self.news.pop().inspect(|_| self.watchers -= 1)
     }
 }

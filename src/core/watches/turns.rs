@@ -3,7 +3,7 @@
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, VecDeque};
 
-use crate::node::LinkId;
+use super::LinkId;
 
 pub(super) struct Turns<T> {
     order: VecDeque<LinkId>,
