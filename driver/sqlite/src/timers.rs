@@ -20,6 +20,11 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
+    /// Keeps a pause short if an operator has set the time back to `now`.
+    pub(crate) fn limit_pause(&mut self, now: Millis) {
+        self.not_before = self.not_before.min(now.saturating_add(self.pause));
+    }
+
     /// Returns the timer of a database that has yet to report an outage.
     pub(crate) const fn after_outage(&self) -> Timer {
         Timer { at: self.not_before, command: AFTER_OUTAGE }
@@ -68,5 +73,13 @@ mod tests {
         let found = [(); 11].map(|()| next(Some("expire has failed")));
         assert_eq!([found[0], found[9], found[10]], [(101, false), (612, false), (1_100, true)]);
         assert_eq!(next(None), (50, false));
+    }
+
+    #[test]
+    fn pause_does_not_grow_when_the_time_is_set_back() {
+        let mut timers = Timers::default();
+        timers.follow(9_000_000, Some("after_outage has failed"));
+        timers.limit_pause(100);
+        assert_eq!(timers.after_outage().at, 101);
     }
 }

@@ -105,6 +105,9 @@ pub(crate) enum Order {
     /// Set a member's priority. Any node can write that record, so this order is never sent.
     #[serde(skip)]
     Priority(NodeId, Priority),
+    /// Set the state's time back to that of the clocks. This order is never sent either.
+    #[serde(skip)]
+    AlignTime,
 }
 
 /// The outcomes that an order can have.

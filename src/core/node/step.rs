@@ -165,6 +165,11 @@ impl<S: StateMachine> Node<S> {
                 break;
             }
         }
+        if let Some(member) = &mut self.member {
+            member
+                .replica
+                .set_writes_held(self.held.len() > 0 || self.held.is_paused() || self.divergence.is_split());
+        }
         if let Some(fault) = self.out.take_fault() {
             return self.halt(fault);
         }

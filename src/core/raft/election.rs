@@ -24,7 +24,6 @@ use core::mem;
 use super::disk_health::Relief;
 use super::lease::Lease;
 use super::log_time::{Heard, Prolonging};
-use super::outage::Outages;
 use super::progress::Progress;
 use super::quorum::Verdict;
 use super::reads::PendingReads;
@@ -302,7 +301,7 @@ impl Raft {
             handover: None,
             lease: Lease::default(),
             relief: Relief::default(),
-            outages: Outages::default(),
+            service: None,
             overwrite: None,
         }));
         self.leader = Some(me);

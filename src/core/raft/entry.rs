@@ -81,8 +81,8 @@ pub struct Stamp {
     /// clocks of the majority. From version 3 on, it continues from that value by elapsed time, and ignores
     /// changes to wall clocks.
     pub unix_ms: Millis,
-    /// The total time, in milliseconds, for which the cluster has had a leader since it was formed. Session
-    /// expiry is measured on this clock.
+    /// The total time, in milliseconds, for which the cluster has served since it was formed. This clock stands still
+    /// without a leader, and while a replica's writes wait for long. Sessions and idempotency keys expire by it.
     pub cluster_ms: Millis,
 }
 

@@ -176,7 +176,7 @@ impl Raft {
                     clock: _,
                     stamp: _,
                     reserved: _,
-                    outages: _,
+                    service: _,
                     clocks_at: _,
                     wrong_since: _,
                     corrected: _,

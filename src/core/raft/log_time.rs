@@ -344,7 +344,9 @@ impl Raft {
         self.begin_steady_time();
         let (me, now) = (self.config.id, self.now);
         let heard = Heard::better(votes.heard, self.heard, self.last_clock_since(), now.mono);
+        let served = heard.map_or(0, |it| self.served_until(it.time));
         let State::Leader(lead) = &mut self.state else { return };
+        lead.clock.add_served(served);
         let wall = || lead.median(me, now, self.membership.latest());
         let (end, at) = self.started;
         let running = (end == self.log.last()).then(|| now.mono.saturating_sub(at) / 1_000);

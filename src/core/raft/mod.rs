@@ -193,6 +193,7 @@ pub(crate) use log_time::offset_set_by;
 pub(crate) use log_time::{ReadTime, offset_of};
 pub use membership::{Configuration, ConfigurationError, DiskId, MAX_ADDRESS, MAX_MEMBERS, Member};
 pub use message::{Message, QueryId, Round, SnapshotId, SnapshotMeta, SnapshotProgress};
+pub(crate) use outage::Waits;
 pub(crate) use packed::Packed;
 pub use priority::{DEFAULT_PRIORITY, Priority};
 pub(crate) use promise::Forgotten;

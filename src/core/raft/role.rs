@@ -136,8 +136,8 @@ pub(super) struct Leading {
     pub(super) lease: Lease,
     /// The retry state for transferring leadership because the leader's own disk is failing.
     pub(super) relief: Relief,
-    /// The times in which this leader could not serve.
-    pub(super) outages: super::outage::Outages,
+    /// The source of `cluster_ms` in place of `clock`, once the embedder reports its waits.
+    pub(super) service: Option<super::outage::ServiceClock>,
     /// The follower that gets a snapshot in place of further entries.
     pub(super) overwrite: Option<super::overwrite::Overwrite>,
 }
@@ -161,6 +161,7 @@ impl Leading {
         }
         let median = if self.clock.is_steady() { None } else { self.median(me, now, configuration) };
         let stamp = self.clock.stamp(now, median);
+        let stamp = self.without_outages(stamp);
         self.stamp = Some((now, stamp));
         stamp
     }
@@ -168,7 +169,12 @@ impl Leading {
     /// Returns the timestamps that an entry appended at `now` would get, without advancing the clock.
     pub(super) fn reading(&self, me: NodeId, now: Now, configuration: &Configuration) -> Stamp {
         let median = if self.clock.is_steady() { None } else { self.median(me, now, configuration) };
-        self.clock.reading(now, median)
+        self.without_outages(self.clock.reading(now, median))
+    }
+
+    #[inline]
+    fn without_outages(&self, stamp: Stamp) -> Stamp {
+        self.service.as_ref().map_or(stamp, |it| it.stamp(stamp.unix_ms))
     }
 
     /// Returns the median of the voters' wall clocks, or `None` unless the clocks of a majority are known.

@@ -66,7 +66,7 @@ impl Fine {
 /// From version 3 on the clock is *steady*: it counts elapsed time, and ignores wall clocks.
 #[derive(Debug, Clone)]
 pub(super) struct Clock {
-    /// The `cluster_ms` timestamp of the last log entry at the time when this leader was elected.
+    /// The `cluster_ms` at the time when this leader was elected.
     base: Millis,
     /// The monotonic time at which this leader was elected.
     since: Micros,
@@ -97,6 +97,11 @@ impl Clock {
         if time > self.log.ms {
             self.log = Fine::new(time, now.mono);
         }
+    }
+
+    /// Counts `time` before this leader's election as time in which the cluster has served.
+    pub(super) const fn add_served(&mut self, time: Millis) {
+        self.base = self.base.saturating_add(time);
     }
 
     /// Advances the clock to `now`, and returns the timestamps for a new entry.

@@ -49,6 +49,8 @@ pub enum Order {
     Upgrade,
     /// Replace the state of every other member by that of this node, which must lead.
     Align,
+    /// Set the state's time back to that of the voters' clocks. The reply is always `true`.
+    AlignTime,
     /// Begin a backup, and reply with its first bytes.
     Backup {
         /// Whether to take what the node has, without asking a majority.

@@ -196,6 +196,12 @@ impl<S: StateMachine> Replica<S> {
         self.heavy.loan.is_some()
     }
 
+    /// Returns the time since which a task or a job has the state.
+    #[inline]
+    pub(super) fn lent_since(&self) -> Option<Micros> {
+        self.heavy.loan.as_ref().map(|loan| loan.since)
+    }
+
     /// Returns whether the state is away for an unusually long time, for which other work must allow. A state on
     /// disk does not count, because it is lent for every batch.
     #[inline]

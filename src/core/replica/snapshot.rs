@@ -31,6 +31,7 @@ use super::session::Session;
 use super::unix_time::UnixTime;
 use super::{Catalog, SessionId, StateError, StateMachine, View};
 use crate::raft::{LogId, Stamp, Version};
+use crate::time::Millis;
 
 mod restore;
 
@@ -147,31 +148,54 @@ impl<S: StateMachine> View for ReplicaView<S> {
     }
 }
 
-/// A view of a snapshot in any format, with another log position in its header.
+/// A view of a snapshot in any format, with the header of a new cluster.
 pub(crate) struct Relabelled<V> {
     view: V,
-    /// The term and the index, as the header has them after its first four bytes.
-    position: [u8; 16],
-    /// The number of bytes that have been read.
-    offset: usize,
+    /// The new position, and the Unix time if the snapshot's time shall be aligned. `None` after the header.
+    label: Option<(LogId, Option<Millis>)>,
 }
 
 impl<V> Relabelled<V> {
-    pub(crate) fn new(view: V, last: LogId) -> Self {
-        let position = (u128::from(last.index) << 64 | u128::from(last.term)).to_le_bytes();
-        Self { view, position, offset: 0 }
+    pub(crate) const fn new(view: V, last: LogId, now: Option<Millis>) -> Self {
+        Self { view, label: Some((last, now)) }
+    }
+}
+
+/// Changes the header at the beginning of `snapshot`, as far as that is complete.
+fn relabel(snapshot: &mut [u8], last: LogId, now: Option<Millis>) {
+    let Some((form, rest)) = snapshot.split_first_chunk_mut() else { return };
+    if let [term, index, ..] = rest.as_chunks_mut().0 {
+        (*term, *index) = (last.term.to_le_bytes(), last.index.to_le_bytes());
+    }
+    if u32::from_le_bytes(*form) >= TIMED
+        && let (Some(now), Some((head, tail))) = (now, rest.split_at_mut_checked(RAISED_HEADER - 4))
+        && let ([_, _, log_ms, ..], [offset, since, from, ..]) = (head.as_chunks().0, tail.as_chunks_mut().0)
+        && let Some(cluster) = head[HEADER - 4..].first_chunk()
+    {
+        let mut unix = UnixTime {
+            offset: i64::from_le_bytes(*offset),
+            since: u64::from_le_bytes(*since),
+            from: u64::from_le_bytes(*from),
+            is_gentle: Version::new(u16::from_le_bytes(*cluster), 0).can_align_time(),
+        };
+        unix.refound(u64::from_le_bytes(*log_ms), now);
+        (*offset, *since, *from) =
+            (unix.offset.to_le_bytes(), unix.since.to_le_bytes(), unix.from.to_le_bytes());
     }
 }
 
 impl<V: View> View for Relabelled<V> {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
-        let has_more = self.view.read(target, out);
-        let places = self.offset..4 + self.position.len();
-        for (byte, place) in out[start..].iter_mut().zip(places).filter(|it| it.1 >= 4) {
-            *byte = self.position[place - 4];
+        let mut has_more = self.view.read(target, out);
+        if let Some((last, now)) = self.label.take() {
+            while has_more && out.len() - start < TIMED_HEADER {
+                let mut more = Vec::new();
+                has_more = self.view.read(TIMED_HEADER, &mut more);
+                out.append(&mut more);
+            }
+            relabel(&mut out[start..], last, now);
         }
-        self.offset = self.offset.saturating_add(out.len() - start);
         has_more
     }
 

@@ -1,6 +1,7 @@
 //! What a replica reports about itself and its state. None of these methods changes anything.
 
 use super::apply::Machine;
+use super::unix_time::LEAST_ERROR;
 use super::{Catalog, Config, Context, Replica, ReplicaView, StateMachine, StateSize, Usage};
 use crate::raft::{self, LogId, Raft, Version};
 
@@ -94,6 +95,15 @@ impl<S: StateMachine> Replica<S> {
         let machine = &self.machine;
         let quiet = wall.saturating_sub(machine.unix.at(machine.stamp.unix_ms));
         machine.sessions.are_short(max_sessions, machine.stamp.cluster_ms.saturating_add(quiet))
+    }
+
+    /// Returns the milliseconds by which the state's time is ahead of the voters' clocks, if that needs an operator. `wall` is
+    /// this node's Unix time.
+    pub(crate) fn time_error(&self, wall: crate::time::Millis) -> Option<crate::time::Millis> {
+        let Machine { unix, stamp, .. } = self.machine;
+        // The error also shrinks in a quiet cluster, which has no entries that show it.
+        let log_ms = wall.saturating_sub_signed(unix.offset).max(stamp.unix_ms);
+        Some(unix.error(log_ms)).filter(|it| *it >= LEAST_ERROR && !self.kind().log_time)
     }
 
     /// Returns the number of open sessions and the number of requests in progress, in that order.

@@ -4,13 +4,16 @@
 //! client writes, nothing would remove the key. So the leader appends a tick when the state machine's
 //! `next_deadline` arrives. Every node applies the tick like any other entry, and so expires the same keys.
 //!
+//! A state that asks for its outages also gets a tick whenever the log has been idle for half a second. That tick records that
+//! the cluster could serve (`raft/outage.rs`).
+//!
 //! At most one tick is in progress at a time. A tick costs an fsync on every node, so deadlines that follow each other
 //! closely share a tick.
 
 use super::envelope::Envelope;
 use super::{Replica, StateMachine};
 use crate::raft::{self, LogIndex, ProposalId, Term};
-use crate::time::{Micros, Millis, Now};
+use crate::time::{Micros, Millis, Now, earliest};
 
 /// The minimum time between two ticks, in microseconds. The delay also applies after the core has refused a
 /// tick.
@@ -69,14 +72,18 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let proposal = self.pending.fresh_id();
-        let found = self.machine.state.next_deadline().map(|at| (at, self.machine.state.digest()));
+        let time = self.raft.reading(now).map(|(_, stamp)| self.machine.machine_time(stamp.unix_ms));
+        let overdue = self.machine.state.next_deadline().filter(|at| Some(*at) <= time);
+        let found = overdue.map(|at| (at, self.machine.state.digest()));
         let was_applied = self.tick.appended.is_some_and(|(index, _)| index <= self.machine.applied.index);
-        let idle_ticks =
-            if found != self.tick.found { 0 } else { self.tick.idle_ticks + u32::from(was_applied) };
+        let idle_ticks = if found.is_none() || found != self.tick.found {
+            0
+        } else {
+            self.tick.idle_ticks + u32::from(was_applied)
+        };
         let not_before = self
             .mono
             .saturating_add(PAUSE << idle_ticks.saturating_sub(IDLE_TICKS_BEFORE_BACKOFF).min(MAX_DOUBLINGS));
-        let time = self.raft.reading(now).map(|(_, stamp)| self.machine.machine_time(stamp.unix_ms));
         let sharing = time.map(|time| (time, self.mono.saturating_add(SHARING)));
         self.tick = Tick {
             proposal: Some(proposal),
@@ -111,10 +118,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the monotonic time at which to propose the next tick.
     ///
-    /// Returns `None` if nothing is due to expire, or this node is no leader that may propose commands of its
+    /// Returns `None` if the state needs no tick, or this node is no leader that may propose commands of its
     /// own. Also returns `None` while a tick, a long write or a background task is in progress.
     fn tick_at(&self, now: Now) -> Option<Micros> {
-        let deadline = (!self.is_state_lent()).then(|| self.machine.state.next_deadline())??;
+        let deadline = (!self.is_state_lent()).then(|| self.machine.state.next_deadline())?;
+        // A tick would take the index of the requests that a database rehearses.
+        let idle_until = self.raft.idle_until().filter(|_| !self.rehearsals.is_open());
+        deadline.or(idle_until)?;
         let (term, stamp) = self.raft.reading(now).filter(|_| self.may_propose_own_command())?;
         let is_in_progress = |(index, of): (LogIndex, Term)| of == term && index > self.machine.applied.index;
         if self.tick.proposal.is_some()
@@ -123,10 +133,13 @@ impl<S: StateMachine> Replica<S> {
         {
             return None;
         }
-        let now = self.machine.machine_time(stamp.unix_ms);
-        let until = deadline.saturating_sub(now).saturating_mul(1_000);
-        let shared_at = self.tick.sharing.filter(|(time, _)| deadline > *time).map_or(0, |(_, at)| at);
-        Some(self.mono.saturating_add(until).max(self.tick.not_before).max(shared_at))
+        let after = |ms: Millis| self.mono.saturating_add(ms.saturating_mul(1_000));
+        let for_deadline = deadline.map(|deadline| {
+            let shared_at = self.tick.sharing.filter(|(time, _)| deadline > *time).map_or(0, |(_, at)| at);
+            after(deadline.saturating_sub(self.machine.machine_time(stamp.unix_ms))).max(shared_at)
+        });
+        let for_idleness = idle_until.map(|until| after(until.saturating_sub(stamp.unix_ms)));
+        earliest([for_deadline, for_idleness]).map(|at| at.max(self.tick.not_before))
     }
 }
 

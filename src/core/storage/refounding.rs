@@ -64,17 +64,23 @@ impl<V: View> Remains<V> {
     /// The new index is the time in microseconds, and the new term is the time in milliseconds. A cluster gains far less
     /// than an entry per microsecond. So this position also lies beyond that of any cluster that was restored earlier. If
     /// the clock is behind the state's last entry, the time of that entry counts.
+    ///
+    /// If wrong clocks have left the state's Unix time five seconds or more ahead, the new cluster's time goes back to its clocks.
     pub fn skip_ahead(self, now: Millis) -> Remains<impl View> {
         let time = now.max(self.stamp.unix_ms).min(LATEST);
         let term = time.max(self.term.max(self.last.term).saturating_add(1000));
         let index = (time * 1000).max(self.last.index.saturating_add(1_000_000));
-        self.skip_to(LogId::new(term, index))
+        self.relabel(LogId::new(term, index), Some(now))
     }
 
     /// Moves the state to the position `last`.
     pub fn skip_to(self, last: LogId) -> Remains<impl View> {
+        self.relabel(last, None)
+    }
+
+    fn relabel(self, last: LogId, now: Option<Millis>) -> Remains<impl View> {
         let Self { term, stamp, view, peer_address, client_address, .. } = self;
-        Remains { term, last, stamp, view: Relabelled::new(view, last), peer_address, client_address }
+        Remains { term, last, stamp, view: Relabelled::new(view, last, now), peer_address, client_address }
     }
 }
 

@@ -59,6 +59,9 @@ impl<S: StateMachine> Cluster<S> {
             if let Some(base) = entry.command.as_deref().and_then(crate::internal::session_base_of) {
                 times.open_session(entry.id.index, base);
             }
+            if let Some(version) = entry.raises_to {
+                times.raise(entry.id.index, version);
+            }
             if entry.raises_to.is_some_and(|it| it.cluster >= 11) {
                 times.replace_idle_sessions(entry.id.index);
             }

@@ -1,4 +1,5 @@
-//! The subcommands that change a cluster with one order: `init`, `member`, `transfer`, `upgrade` and `align`.
+//! The subcommands that change a cluster with one order: `init`, `member`, `transfer`, `upgrade`, `align` and
+//! `align-time`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -85,6 +86,18 @@ Node ID becomes the leader. If the command cannot find its door, give that in --
 All members must run, with one build.
 
   --yes                    confirm that the other states are lost
+
+Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
+";
+
+const ALIGN_TIME_HELP: &str = "\
+usage: quorate align-time --yes [FLAGS]
+
+Sets the cluster's time back to that of the voters' clocks, after health has warned that it is ahead. First
+make sure that the clocks are right. The times that the state has stored stay as they are, so an earlier
+deadline comes later by the difference. The command can be repeated.
+
+  --yes                    confirm that the time goes back
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
@@ -225,6 +238,15 @@ pub(super) fn upgrade(parser: Parser, own: &StateOutline, build: Version) -> Res
     }
     let done = format!("the cluster has version {version} and feature level {level}");
     give(node, &Order::Upgrade, &arguments, &done, &format!("{done} already"))
+}
+
+pub(super) fn align_time(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("align-time", ALIGN_TIME_HELP, (parser, own), &["yes"])?;
+    arguments.exactly([])?;
+    confirm(&arguments)?;
+    let node = doors.choose(|it| knows_leader(it).map(|()| it.not_ready.is_none()))?;
+    let done = "the cluster's time is that of its clocks";
+    give(node, &Order::AlignTime, &arguments, done, done)
 }
 
 pub(super) fn align(parser: Parser, own: &StateOutline) -> Result<(), Failure> {

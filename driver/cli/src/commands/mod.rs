@@ -3,7 +3,7 @@
 //! | file | subcommands |
 //! | --- | --- |
 //! | `status.rs` | `status`, `health` and `member list` |
-//! | `changes.rs` | `init`, `member`, `transfer`, `upgrade` and `align` |
+//! | `changes.rs` | `init`, `member`, `transfer`, `upgrade`, `align` and `align-time` |
 //! | `backup.rs` | `backup` |
 //! | `sql.rs` | `sql` |
 //! | `past.rs`, `statements.rs` | `log` and `verify`; `log` for a database |
@@ -45,6 +45,7 @@ Through the doors of running nodes:
   transfer  make another node the leader
   upgrade   enable the commands of a new build after all nodes have it
   align     replace the states of all nodes by that of one node
+  align-time  set the cluster's time back to that of its clocks
   backup    save a backup
 
 On files:
@@ -90,6 +91,7 @@ fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
         ("transfer", _) => changes::transfer(parser, own),
         ("upgrade", _) => changes::upgrade(parser, own, Version::new(CLUSTER_VERSION, S::LEVEL)),
         ("align", _) => changes::align(parser, own),
+        ("align-time", _) => changes::align_time(parser, own),
         ("backup", _) => backup::backup(parser, own, &kind),
         ("sql", Some(_)) => sql::sql(parser, own),
         ("log", Some(tools)) => statements::log(parser, tools),

@@ -279,6 +279,8 @@ impl<S: StateMachine> Handle<S> {
         fn transfer_leadership(to: Option<NodeId>) -> Result<(), CallError>;
         /// Says where the leader should be.
         fn set_priority(id: impl Into<NodeId>, priority: u8) -> Result<(), CallError>;
+        /// Sets the cluster's time back to that of the voters' clocks.
+        fn align_time() -> Result<(), CallError>;
         /// Raises the cluster to the feature level and the formats of this build.
         fn upgrade() -> Result<(), CallError>;
     }

@@ -123,6 +123,19 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
             .map(drop)
     }
 
+    /// Sets the cluster's time back to that of the voters' clocks. Call this at any member if [health](Self::health) says that
+    /// the time is ahead, and the clocks are right again.
+    ///
+    /// **[`Context::unix_ms`](quorate_core::Context::unix_ms) then decreases once.** The times that your state has stored stay
+    /// as they are. So a deadline from before the call comes later by the difference, unless a command sets it again.
+    ///
+    /// # Errors
+    ///
+    /// The cluster still has the version of release 0.2, so [`upgrade`](Self::upgrade) must come first. The call can be repeated.
+    pub async fn align_time(&self) -> Result<(), CallError> {
+        self.order(|machine, caller| machine.align_time(caller)).await?.into_result().map(drop)
+    }
+
     /// Upgrades the cluster version, which enables the commands of this build's feature level
     /// ([`LEVEL`](quorate_core::Model::LEVEL)) and this library's newest formats. Call this after all members
     /// have been restarted with the new build. Older builds cannot join afterwards.

@@ -25,6 +25,7 @@ impl<A: App> Writer<A> {
 
     /// Returns the hook that is due first. The first `AFTER_OUTAGE` only starts the count of the outages.
     pub(crate) fn next_timer(&mut self, context: Context) -> Result<Option<Timer>, Obstacle> {
+        self.timers.limit_pause(context.unix_ms);
         if A::AFTER_OUTAGE.is_some() && self.outage_ms != Some(0) {
             return Ok(Some(self.timers.after_outage()));
         }

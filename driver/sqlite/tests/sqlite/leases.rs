@@ -276,7 +276,28 @@ fn lease_outlasts_a_command_that_keeps_the_database() {
         assert_eq!(cluster.renew(), Ok(Ok(true)));
     };
     test();
-    planted::assert_fails("slow-job-is-no-outage", test);
+    planted::assert_fails("wait-outside-the-log-is-no-outage", test);
+}
+
+#[test]
+fn lease_of_a_dead_holder_ends_although_an_idle_leader_keeps_restarting() {
+    let test = || {
+        for size in [1, 3] {
+            let mut cluster = cluster::<Leases>(size);
+            cluster.grant("dead", 14_000).unwrap().unwrap();
+            for round in 0..4 {
+                assert_eq!(cluster.names(), Ok(Ok(vec!["dead".into()])), "round {round}");
+                cluster.run_for(4 * SECOND);
+                let leader = cluster.leader().unwrap();
+                cluster.crash(leader);
+                cluster.run_for(if size == 1 { 20 * SECOND } else { 0 });
+                cluster.start(leader);
+            }
+            assert_eq!(cluster.names(), Ok(Ok(Vec::new())));
+        }
+    };
+    test();
+    planted::assert_fails("idle-time-is-an-outage", test);
 }
 
 #[test]

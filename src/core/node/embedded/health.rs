@@ -16,7 +16,7 @@ use crate::node::options::Advice;
 use crate::node::{Diagnosis, Event, Vitals};
 use crate::raft::{LogIndex, NodeId, Version};
 use crate::replica::{Catalog, StateMachine};
-use crate::time::Micros;
+use crate::time::{Micros, Millis};
 
 /// The number of reports in a row that must show trouble in the cluster before it counts as lasting.
 const LASTING: u32 = 2;
@@ -114,6 +114,20 @@ impl fmt::Display for Health {
     }
 }
 
+/// Returns the warning about a time that is `error_ms` ahead of the clocks.
+fn describe_time_error(error_ms: Millis, advice: Advice) -> String {
+    let error = match error_ms.saturating_add(500) / 1_000 {
+        seconds @ ..7_200 => format!("{seconds} s"),
+        seconds @ ..172_800 => format!("{} hours", (seconds + 1_800) / 3_600),
+        seconds => format!("{} days", (seconds + 43_200) / 86_400),
+    };
+    format!(
+        "the cluster's time is {error} ahead of the voters' clocks, which were set back, and runs slowly until they catch up; if \
+         the clocks are right, {} to set that time back",
+        advice.step("align-time --yes", "Handle::align_time")
+    )
+}
+
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns what a [door](crate::remote::Door) must know about this node. This is cheap enough for every step.
     pub fn standing(&self) -> Standing {
@@ -183,6 +197,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
             let upgrading = advice.upgrading();
             format!("all members support version {it}; once you need no way back to the earlier build, {upgrading}")
         });
+        let time = node
+            .replica()
+            .and_then(|it| it.time_error(self.now.wall))
+            .map(|it| describe_time_error(it, advice));
         let status = node.status_without_state();
         let diagnosis = Diagnosis::new(&status, node.reports(), node.files.looks_full(node.scene()));
         let of_cluster = if self.pulse.troubled >= LASTING { diagnosis.warnings() } else { Vec::new() };
@@ -205,6 +223,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 .chain(repair)
                 .chain(plain)
                 .chain(upgrade)
+                .chain(time)
                 .chain(self.migrating.warning())
                 .chain(of_cluster)
                 .collect(),

@@ -350,7 +350,12 @@ impl<S: StateMachine> Replica<S> {
                 self.blocked.writes.remove(turn.tag)
             {
                 let takes_much_memory = self.fit_into_memory(&mut request, out);
-                let waiter = Waiter { tag: turn.tag, client, deadline: self.mono.saturating_add(timeout) };
+                let waiter = Waiter {
+                    tag: turn.tag,
+                    client,
+                    since: self.mono,
+                    deadline: self.mono.saturating_add(timeout),
+                };
                 if let Err(refused) = self.check_space(&request).and_then(|()| self.propose(waiter, request))
                 {
                     self.replies.ended(turn.tag, Outcome::Refused(refused));

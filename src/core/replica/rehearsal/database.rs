@@ -16,7 +16,7 @@ use crate::replica::envelope::{Envelope, is_fragment};
 use crate::replica::pending::Applied;
 use crate::replica::queue::Room;
 use crate::replica::{Kind, Outcome, Phase, Refused, Replica, Request, StateMachine, Wrapped};
-use crate::time::{Micros, Millis, Now};
+use crate::time::{Micros, Now};
 
 /// How far a node is with the migrations of its own build.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -89,6 +89,11 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(crate) fn rehearses(&self) -> bool {
         self.rehearsals.are_offered && self.machine.version.has_effects()
+    }
+
+    /// Returns whether the commands of callers are refused until a migration has run.
+    pub(in crate::replica) fn awaits_migration(&self) -> bool {
+        self.rehearses() && self.rehearsals.migrations != Migrations::Done
     }
 
     pub(crate) fn set_migrations(&mut self, migrations: Migrations) {
@@ -212,12 +217,6 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// Returns the time up to the entry with `stamp` in which this leader could not serve, and that no entry marks.
-    fn take_outage(&mut self, stamp: raft::Stamp) -> Millis {
-        let since = self.raft.stamp_of(self.raft.last_id()).filter(|_| self.raft.take_outage());
-        self.rehearsals.timers.take_outage(since.map_or(0, |it| stamp.unix_ms.saturating_sub(it.unix_ms)))
-    }
-
     /// Returns whether `request` would run a function on data that it does not fit. Only migrations come without a
     /// session.
     fn is_barred(&self, request: &Request) -> bool {
@@ -237,7 +236,6 @@ impl<S: StateMachine> Replica<S> {
         let mut job = Job::new(!self.rehearsals.is_open(), first, requests, &self.config.raft);
         job.most = self.most_entries();
         job.runs_timers = self.runs_timers();
-        job.outage_ms = self.take_outage(first.1);
         // No time passes for nodes in lockstep.
         let has_time = self.supervisor().is_some_and(|it| !it.is_lockstep());
         let is_in_stream = has_time && self.rehearsals.committed_at.is_some_and(|at| self.mono - at < LINGER);
@@ -245,7 +243,6 @@ impl<S: StateMachine> Replica<S> {
         let open =
             self.rehearsals.open.get_or_insert_with(|| Box::new(Transaction::after(last, is_in_stream)));
         open.taken.extend(taken);
-        open.outage_ms = open.outage_ms.saturating_add(job.outage_ms);
         self.raft.reserve_stamp(Some(first.1));
         Some(job)
     }
@@ -280,7 +277,7 @@ impl<S: StateMachine> Replica<S> {
         let (taken, term) = (mem::take(&mut open.taken), open.last.term);
         (open.is_abandoned, open.fork) = (true, None);
         open.planned.clear();
-        self.rehearsals.timers.undo(self.mono, open.outage_ms);
+        self.rehearsals.timers.undo(self.mono);
         self.raft.reserve_stamp(None);
         self.interrupt_rehearsal();
         self.put_back(taken);

@@ -44,8 +44,6 @@ pub(in crate::replica) struct Job {
     part_len: usize,
     /// The number of entries after which the job takes no further request.
     pub(super) most: usize,
-    /// The outages of which the job first tells the database.
-    pub(super) outage_ms: Millis,
     pub(super) runs_timers: bool,
     /// The milliseconds from the job's time to the database's next timer.
     pub(super) next_timer: Option<Millis>,
@@ -84,7 +82,6 @@ impl Job {
             max_entry_bytes: config.max_entry_bytes,
             part_len: part_len(config),
             most: usize::MAX,
-            outage_ms: 0,
             runs_timers: false,
             next_timer: None,
             planned: Vec::with_capacity(requests.len()),
@@ -107,14 +104,14 @@ impl Job {
         if self.begins {
             database(&mut machine.state).begin()?;
         }
-        let context = self.context(machine);
-        if self.outage_ms > 0
-            && let Some(rehearser) = database(&mut machine.state).rehearser()
-        {
-            rehearser.note_outage(context, self.outage_ms);
-        }
         let shared = database(&mut machine.state).shared_database();
         let (mut buffers, mut bytes) = (Buffers::default(), 0);
+        if self.first.1.outage_since(machine.stamp) > 0 && (machine.kind().outage_level)().is_some() {
+            let data = Envelope::Tick.encode(&mut buffers.entries);
+            let tick = Entry { id: self.first.0, kind: EntryKind::Command, stamp: self.first.1, data };
+            machine.apply(&tick, &mut buffers.reply).map_err(Failure::Entry)?;
+            self.plan(tick.data, Outcome::Undetermined, true, &mut buffers.entries);
+        }
         let (mut requests, mut fired) = (core::mem::take(&mut self.requests).into_iter(), None);
         loop {
             let due = self.due_timer(machine, database)?.map(|it| it.command);

@@ -9,7 +9,7 @@ use crate::raft::{Entry, EntryKind, offset_of};
 use crate::replica::durable::unix_time_in;
 use crate::replica::envelope::Envelope;
 use crate::replica::timers::is_internal;
-use crate::replica::unix_time::UnixTime;
+use crate::replica::unix_time::{ALIGNMENT, UnixTime};
 use crate::replica::{Context, StateMachine};
 
 /// A command in the log.
@@ -46,8 +46,8 @@ impl Listing {
     /// Takes the offset of the Unix time from the `records` of a database of `S`, if they can be read. A log that has
     /// been cut lacks the entry that has set that offset.
     pub fn new<S: StateMachine>(records: Vec<(u64, Vec<u8>)>) -> Self {
-        let offset = unix_time_in::<S>(records).map_or(0, |it| it.offset);
-        Self { unix: UnixTime { offset, ..UnixTime::default() }, ..Self::default() }
+        let unix = UnixTime { since: 0, from: 0, ..unix_time_in::<S>(records).unwrap_or_default() };
+        Self { unix, ..Self::default() }
     }
 
     /// Returns the command that ends with `entry`, unless a session has refused that command or had run it before.
@@ -65,6 +65,10 @@ impl Listing {
                 Envelope::Part { bytes, .. } => {
                     whole.extend_from_slice(bytes);
                     self.fragments = (whole, count + 1);
+                    return None;
+                }
+                Envelope::Amend(ALIGNMENT) => {
+                    self.unix.align(entry.stamp.unix_ms);
                     return None;
                 }
                 Envelope::Join { len } if len == whole.len() as u64 => (whole.into(), entry.id.index - count),

@@ -8,8 +8,9 @@
 //! Only a query can find the next deadline. Each job therefore ends with the database's next [`Timer`], and the leader
 //! forgets that timer whenever the database changes outside a job.
 //!
-//! Every node tells its database of the outages that the log marks, and the database stores their sum until
-//! `after_outage` has run. So a leader that crashes right after its election loses no outage.
+//! Every node tells its database of the outages that the log shows, and the database stores their sum until
+//! `after_outage` has run. So a leader that crashes right after its election loses no outage. A job that follows an outage
+//! begins with a tick, so that the database knows of that outage before it is asked for its timers.
 
 use crate::time::{Micros, Millis};
 
@@ -29,9 +30,6 @@ pub const SQL: &[u8] = &[INTERNAL, 2];
 /// otherwise. The latter lets close deadlines share an fsync.
 const PAUSE: Micros = 1_000;
 const SHARING: Micros = 20_000;
-
-/// The time for which a job must have kept the leader's database for that to count as an outage.
-pub(in crate::replica) const SLOW_JOB: Micros = 1_000_000;
 
 /// Returns whether `command` is [internal](INTERNAL).
 #[inline]
@@ -55,8 +53,6 @@ pub(in crate::replica) struct Timers {
     /// The monotonic time of the next job, unless no timer is set.
     wake_at: Option<Micros>,
     not_before: Micros,
-    /// The outages that no entry marks, and of which the database has not been told.
-    outage_ms: Millis,
 }
 
 impl Timers {
@@ -77,16 +73,10 @@ impl Timers {
         self.wake_at = self.is_used.then_some(0);
     }
 
-    /// Takes note of a rehearsal that was given up at `now`, and that had told the database of `outage_ms`.
-    pub(super) fn undo(&mut self, now: Micros, outage_ms: Millis) {
+    /// Takes note of a rehearsal that was given up at `now`.
+    pub(super) fn undo(&mut self, now: Micros) {
         self.forget();
         self.not_before = now.saturating_add(SHARING);
-        self.outage_ms = self.outage_ms.saturating_add(outage_ms);
-    }
-
-    /// Returns the outages of which the next job must tell the database, including a new one of `outage_ms`.
-    pub(super) fn take_outage(&mut self, outage_ms: Millis) -> Millis {
-        core::mem::take(&mut self.outage_ms).saturating_add(outage_ms)
     }
 
     /// Takes the result of a job that has begun at the monotonic time `began`. The next timer was then `left`
@@ -114,13 +104,5 @@ mod tests {
         assert_eq!(wake_at(Some(3), true), Some(120_000));
         assert_eq!(wake_at(Some(0), true), Some(101_000));
         assert_eq!(wake_at(None, true), None);
-    }
-
-    #[test]
-    fn outage_of_an_undone_rehearsal_is_reported_again() {
-        let mut timers = Timers::new(true);
-        let outage_ms = timers.take_outage(1_500);
-        timers.undo(0, outage_ms);
-        assert_eq!([timers.take_outage(7), timers.take_outage(0)], [1_507, 0]);
     }
 }

@@ -23,7 +23,7 @@ use crate::raft::{LogId, LogIndex};
 use crate::replica::Outcome;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::pending::Waiter;
-use crate::time::{Micros, Millis};
+use crate::time::Micros;
 
 /// The time after its first answer from which a transaction is drained. Local reads and watchers of the leader lag by
 /// about this much while writes keep coming, as those of a busy follower do.
@@ -65,8 +65,6 @@ pub(super) struct Transaction<S> {
     answered_at: Option<(Micros, Micros)>,
     /// Whether the transaction has begun within [`LINGER`] after the last commit.
     is_in_stream: bool,
-    /// The outages of which its jobs have told the database.
-    pub(super) outage_ms: Millis,
     /// Whether a job has asked for a commit.
     pub(super) is_full: bool,
     /// Whether the database has changes that the log will not get, so that it must roll back.
@@ -86,7 +84,6 @@ impl<S> Transaction<S> {
             answered: 0,
             answered_at: None,
             is_in_stream,
-            outage_ms: 0,
             is_full: false,
             is_abandoned: false,
         }

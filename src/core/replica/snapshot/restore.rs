@@ -200,8 +200,8 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             }
         }
         if form >= TIMED {
-            self.unix =
-                UnixTime { offset: fields.u64()?.cast_signed(), since: fields.u64()?, from: fields.u64()? };
+            let (offset, since, from) = (fields.u64()?.cast_signed(), fields.u64()?, fields.u64()?);
+            self.unix = UnixTime { offset, since, from, is_gentle: self.version.can_align_time() };
         }
         self.state.note_version(self.version);
         self.partial.clear();

@@ -240,3 +240,33 @@ fn session_record_with_a_byte_after_its_fields_is_rejected() {
     record.push(0);
     assert!(read_session(&record[4..]).is_err());
 }
+
+#[test]
+fn new_cluster_gets_another_position_and_the_time_of_its_clock() {
+    const YEAR: i64 = 365 * 86_400_000;
+    /// Gives out one byte at a time.
+    struct Trickle(Vec<u8>);
+    impl View for Trickle {
+        fn read(&mut self, _: usize, out: &mut Vec<u8>) -> bool {
+            out.push(self.0.remove(0));
+            !self.0.is_empty()
+        }
+    }
+    let snapshot = |applied, unix, cluster| {
+        let (mut bytes, stamp) = (Vec::new(), Stamp { unix_ms: 9_000, cluster_ms: 50 });
+        write_header(WITH_CATALOG, applied, Clocks { stamp, unix }, Version::new(cluster, 0), 0, &mut bytes);
+        [&bytes[..], b"the rest"].concat()
+    };
+    for cluster in [11, 12] {
+        let (mut wrong, last) = (UnixTime::default(), LogId::new(7, 8));
+        wrong.correct(1_000, YEAR);
+        wrong.correct(4_000, 0);
+        let aligned = UnixTime { since: 9_000, from: 9_000, ..UnixTime::default() };
+        for (now, unix) in [(Some(10_000), aligned), (None, wrong)] {
+            let old = Trickle(snapshot(LogId::new(1, 2), wrong, cluster));
+            let (mut view, mut bytes) = (Relabelled::new(old, last, now), Vec::new());
+            while view.read(1, &mut bytes) {}
+            assert_eq!(bytes, snapshot(last, unix, cluster));
+        }
+    }
+}

@@ -110,7 +110,7 @@ fn queued_writes_are_prefetched_when_the_first_of_them_gets_its_turn() {
     let mut replica = replica::<Listener>(config(1));
     for tag in 0..3 {
         replica.enqueue(
-            Waiter { tag, client: tag, deadline: 9_000_000 },
+            Waiter { tag, client: tag, since: 0, deadline: 9_000_000 },
             Request::Write(vec![tag as u8].into()),
         );
     }

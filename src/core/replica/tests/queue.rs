@@ -203,7 +203,7 @@ fn client_of_a_long_script_goes_after_other_clients_but_before_the_next_long_scr
         (3, write("b")),
         (4, local("script kill")),
     ]);
-    node.queue.turns.note_long(Waiter { tag: next_long, client: 2, deadline: 0 });
+    node.queue.turns.note_long(Waiter { tag: next_long, client: 2, since: 0, deadline: 0 });
     node.sync();
     assert_eq!(Vec::from_iter(node.queue.requests.iter().map(|it| it.0.tag)), [other, own, next_long]);
 }
@@ -433,7 +433,7 @@ fn late_request_is_refused_as_busy_before_it_is_weighed() {
     let mut node: Solo = Solo::leader(config(1));
     node.set_headroom_of_peers(Some((60 << 20, 60 << 20)));
     node.set_log_space(LogSpace { bytes: 0, grows: false });
-    let late = Waiter { tag: 9, client: 1, deadline: node.now };
+    let late = Waiter { tag: 9, client: 1, since: 0, deadline: node.now };
     node.enqueue(late, write("take 9"));
     node.tell([]);
     assert_eq!((node.ends(), node.headroom()), (vec![(9, refused(Refused::Busy))], Some(60 << 20)));

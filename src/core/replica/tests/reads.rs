@@ -30,7 +30,7 @@ fn barrier_reports_its_read_index_or_else_the_applied_index() {
                 node.supervise(MILLISECOND);
             }
             let round = node.pending.open_round();
-            node.pending.read(round, Waiter { tag: 7, client: 1, deadline: u64::MAX }, None);
+            node.pending.read(round, Waiter { tag: 7, client: 1, since: 0, deadline: u64::MAX }, None);
             node.pending.round_ready(round, index);
             node.tell([]);
             assert_eq!(node.ends(), [(7, Outcome::Applied(reported))]);
@@ -54,7 +54,7 @@ fn only_linearizable_reads_count_as_delayed_when_their_replies_reach_the_limit_o
 fn timeout_puts_only_the_entries_of_the_writes_that_it_ends_in_doubt() {
     let mut pending = Pending::default();
     for (index, deadline) in [(5, 4_999), (6, 5_000), (7, 5_001)] {
-        let id = pending.propose(Waiter { tag: index, client: 1, deadline });
+        let id = pending.propose(Waiter { tag: index, client: 1, since: 0, deadline });
         pending.appended(id, index, 1);
     }
     assert_eq!(pending.expire(5_000, &mut Vec::new()), 6);
@@ -107,7 +107,7 @@ fn reads_use_a_time_from_the_leader_only_once_its_index_is_applied() {
 }
 
 fn waiter(tag: u64) -> Waiter {
-    Waiter { tag, client: tag, deadline: u64::MAX }
+    Waiter { tag, client: tag, since: 0, deadline: u64::MAX }
 }
 
 /// Adds a read whose round has ended with `index`.

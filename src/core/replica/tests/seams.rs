@@ -330,7 +330,7 @@ fn state_machine_garbage_is_freed_after_the_batch_not_between_commands() {
 fn refusal_is_delivered_after_a_fault_and_an_unanswered_proposal_stays_unknown() {
     let mut replica = replica::<Tape>(config(1));
     let [proposal, _] =
-        [1, 2].map(|tag| replica.pending.propose(Waiter { tag, client: 1, deadline: 9_000_000 }));
+        [1, 2].map(|tag| replica.pending.propose(Waiter { tag, client: 1, since: 0, deadline: 9_000_000 }));
     let outbox = replica.outbox.get_or_insert_default();
     outbox.push(raft::Action::Halt(Fault::Invariant("a test")));
     outbox.push(raft::Action::ProposalRefused { proposal, reason: Refusal::Halted });

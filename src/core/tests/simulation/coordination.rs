@@ -32,12 +32,12 @@ struct Totals {
     survived_outages: usize,
 }
 
-fn bytes_of(value: &(impl serde::Serialize + serde::de::DeserializeOwned)) -> Bytes {
+pub fn bytes_of(value: &(impl serde::Serialize + serde::de::DeserializeOwned)) -> Bytes {
     encode_checked(value).expect("it can be encoded")
 }
 
 /// Returns the result of an order once it has ended.
-fn reply_of(world: &World, order: usize) -> Option<Result<Bytes, CallError>> {
+pub fn reply_of(world: &World, order: usize) -> Option<Result<Bytes, CallError>> {
     Some(world.calls.orders[order].clone()?.map(|outcome| match outcome {
         Outcome::Reply(reply) => reply,
         other => panic!("{other:?}"),
@@ -246,7 +246,7 @@ fn random_runs_find_a_gap_a_second_run_and_a_lost_lease() {
             ("feed-skips-what-it-has-dropped", "feed", 0),
             ("snapshot-without-keys", "exactly once", 0),
             ("new-leader-reports-no-outage", "lease", 1),
-            ("leader-hides-its-outage", "lease", 150),
+            ("leader-hides-its-outage", "lease", 155),
             ("jump-of-the-clocks-is-no-outage", "lease", 12),
         ];
         for (name, finding, first) in bugs {

@@ -26,6 +26,7 @@
 //! | `readers.rs` | reads on the callers' threads |
 //! | `remote.rs` | clients that are no members |
 //! | `coordination.rs` | feeds, keyed calls and leases |
+//! | `leases.rs` | the exact length of outages, for leases and keys, and clocks that were wrong |
 //! | `health.rs` | what health says under lasting faults, and rolling restarts that obey it |
 //! | `starts.rs` | the first calls of a new cluster, and of a restarted node |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
@@ -53,6 +54,7 @@ mod deployments;
 mod effort;
 mod faults;
 mod health;
+mod leases;
 mod members;
 mod neighbours;
 mod panics;

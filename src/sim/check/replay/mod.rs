@@ -74,7 +74,7 @@ use super::contradiction::Contradiction;
 use super::history::{HistoryOf, OpId};
 use super::model::Model;
 use crate::internal::{EXPIRED_BY_ENTRY, EXPIRED_BY_TICK};
-use crate::raft::{LogIndex, Stamp};
+use crate::raft::{LogIndex, Stamp, Version};
 use crate::replica::{Context, Request};
 use crate::time::{Micros, Millis};
 
@@ -105,6 +105,8 @@ pub struct Times {
     session_bases: BTreeMap<LogIndex, u64>,
     /// The index from which a full table of sessions drops an idle session.
     replaces_idle_from: Option<LogIndex>,
+    /// The version to which each upgrade raises the cluster, by its index.
+    versions: BTreeMap<LogIndex, Version>,
 }
 
 impl Times {
@@ -127,6 +129,11 @@ impl Times {
     /// Records that the entry at `index` raises the cluster to a version at which idle sessions give way.
     pub fn replace_idle_sessions(&mut self, index: LogIndex) {
         self.replaces_idle_from.get_or_insert(index);
+    }
+
+    /// Records that the entry at `index` raises the cluster to `version`.
+    pub fn raise(&mut self, index: LogIndex, version: Version) {
+        self.versions.insert(index, version);
     }
 
     /// Returns the maximum number of expired items that the state machine processes at the entry at `index`.

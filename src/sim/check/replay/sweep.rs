@@ -147,6 +147,9 @@ impl<'a, M: Model> Sweep<'a, M> {
                 self.model.correct_unix_time(self.at, offset);
             }
         }
+        if let Some(&version) = self.times.versions.get(&entry.index) {
+            self.unix.raise(log_ms, version);
+        }
         self.sessions.pass(now);
         match &entry.request {
             Some(Request::Write(command)) => {

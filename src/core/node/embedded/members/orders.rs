@@ -23,6 +23,7 @@ use crate::node::embedded::{Action, Embedded, Stage, refusal};
 use crate::raft::{
     Change, ChangeRefused, DEFAULT_PRIORITY, Member, MemberChange, NodeId, Priority, Term, TransferFailed,
 };
+use crate::replica::unix_time::ALIGNMENT;
 use crate::replica::{Amended, Amendment, Catalog, Outcome, RaiseRefused, Refused, Request, StateMachine};
 use crate::time::Micros;
 
@@ -99,6 +100,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// See [`Raft::set_priorities`](crate::raft::Raft::set_priorities).
     pub fn set_priority(&mut self, tag: T, id: NodeId, priority: Priority) {
         self.begin_order(tag, Order::Priority(id, priority));
+    }
+
+    /// Starts a call that sets the state's Unix time back to that of the voters' clocks, and ends with an [`Action::Done`] that
+    /// returns `tag`. The call fails with [`Refused::NotRaised`] before cluster version 12.
+    pub fn align_time(&mut self, tag: T) {
+        self.begin_order(tag, Order::AlignTime);
     }
 
     #[cold]
@@ -236,8 +243,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     fn attempt_order(&mut self, open: &mut OpenOrder<T>, deadline: Micros) -> Result<(), Refused> {
         let (leader, term) = (self.node.leader().ok_or(Refused::NoLeader)?, self.node.situation.term);
-        if let Order::Priority(id, priority) = open.order {
-            return self.attempt_priority(open, (id, priority), deadline);
+        if matches!(open.order, Order::Priority(..) | Order::AlignTime) {
+            return self.attempt_amendment(open, deadline);
         }
         if !self.node.leads() {
             let route = self.node.network.links.route_to(leader).ok_or(Refused::NoLeader)?;
@@ -263,24 +270,29 @@ impl<S: StateMachine, T> Embedded<S, T> {
             }
             Order::Transfer(to) => Request::Transfer(to),
             Order::Raise(version) => Request::Raise(version),
-            // No peer sends this order.
-            Order::Priority(..) => return Err(Refused::Busy),
+            // No peer sends these orders.
+            Order::Priority(..) | Order::AlignTime => return Err(Refused::Busy),
         };
         (open.progress, open.term) = (Progress::Sent(self.ask_node(request, deadline), None), term);
         Ok(())
     }
 
-    /// Writes the record of a priority, after a barrier has brought this node's membership and catalog up to date.
-    fn attempt_priority(
-        &mut self,
-        open: &mut OpenOrder<T>,
-        (id, priority): (NodeId, Priority),
-        deadline: Micros,
-    ) -> Result<(), Refused> {
+    /// Amends the catalog, after a barrier has brought this node's membership, catalog and version up to date.
+    fn attempt_amendment(&mut self, open: &mut OpenOrder<T>, deadline: Micros) -> Result<(), Refused> {
         if !open.is_confirmed {
             open.progress = Progress::Confirming(self.ask_node(Request::Barrier, deadline));
             return Ok(());
         }
+        let request = match open.order {
+            Order::Priority(id, priority) => self.amendment_of_priority(id, priority)?,
+            _ if self.node.version().can_align_time() => Request::Amend(ALIGNMENT.into()),
+            _ => return Err(Refused::NotRaised),
+        };
+        open.progress = Progress::Sent(self.ask_node(request, deadline), None);
+        Ok(())
+    }
+
+    fn amendment_of_priority(&self, id: NodeId, priority: Priority) -> Result<Request, Refused> {
         let (node, is_default) = (&self.node, priority == DEFAULT_PRIORITY);
         // The default needs no record, so it also clears the priority of a node that has left.
         if !(is_default
@@ -292,8 +304,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let value = if is_default { String::new() } else { format!("{priority}") };
         let (mut amendment, name) = (Amendment::default(), format!("{}{id}", Catalog::PRIORITY));
         amendment.set(node.replica().ok_or(Refused::NoLeader)?.catalog(), name.as_bytes(), value.as_bytes());
-        open.progress = Progress::Sent(self.ask_node(amendment.into_request(), deadline), None);
-        Ok(())
+        Ok(amendment.into_request())
     }
 
     /// Handles the result of an attempt. Returns the result of the order, or schedules another attempt.

@@ -196,6 +196,19 @@ fn restored_cluster_goes_to_the_floor_before_it_serves() {
     assert_eq!(hosts[1].node.version(), Version::new(crate::raft::OLDEST_SERVED, 0));
 }
 
+/// Nodes of release 0.2.0 would not follow the order, and their time would differ.
+#[test]
+fn time_is_aligned_only_after_the_upgrade() {
+    let mut hosts = Hosts::of(3);
+    hosts[2].align_time(1);
+    assert!(hosts.finish(1).is_ok());
+    (1..=3).for_each(|id| _ = hosts.crash(id));
+    restore(&mut hosts, 1);
+    hosts.run_until(|hosts| hosts[1].health().is_ready());
+    hosts[1].align_time(2);
+    assert_eq!(hosts.finish(2), refused(Refused::NotRaised));
+}
+
 #[test]
 fn restored_node_waits_for_a_listed_peer_that_is_up_and_silent() {
     let mut hosts = Hosts::of(3);

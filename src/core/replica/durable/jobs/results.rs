@@ -10,7 +10,6 @@ use crate::raft::{self, SnapshotMeta};
 use crate::replica::apply::Machine;
 use crate::replica::durable::batch::{Batch, Ending};
 use crate::replica::rehearsal::Stage;
-use crate::replica::timers::SLOW_JOB;
 use crate::replica::{Action, Actions, Garbage, Replica, Restored, StateMachine};
 use crate::time::Micros;
 
@@ -48,9 +47,6 @@ impl<S: StateMachine> Replica<S> {
 
     fn conclude_batch(&mut self, mut batch: Batch<S>, out: &mut Actions<S>) {
         let began = self.on_disk.as_ref().map_or(self.mono, |it| it.last_batch.0);
-        if self.mono - began >= SLOW_JOB && self.rehearses() && !planted!("slow-job-is-no-outage") {
-            self.raft.note_outage();
-        }
         if batch.results.panic.is_some() {
             return self.undo_batch(batch);
         } else if batch.results.obstacle.is_some() {

@@ -1,16 +1,22 @@
 //! A coordination service, with leases and a feed of its changes.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::time::Millis;
+use quorate_core::time::{Micros, Millis};
 use quorate_core::typed::{Cursor, Feed, Page};
 use quorate_core::{Context, Model, Typed};
 use serde::{Deserialize, Serialize};
 
-use super::{State, Writes};
+use super::{CLONE_COST, State, Writes, spend};
 
 /// The number of changes that the feed keeps. It is small, so that followers fall behind.
 pub const KEPT: usize = 8;
+
+std::thread_local! {
+    /// The leases that have ended at any node.
+    pub static ENDED: RefCell<BTreeSet<usize>> = const { RefCell::new(BTreeSet::new()) };
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
@@ -24,12 +30,16 @@ pub enum Order {
     Quick(usize),
     /// Takes or renews a lease for this time, and replies whether it has existed.
     Renew(usize, Millis),
+    /// Works for this long, and replies with the cluster's time.
+    Work(Micros),
 }
 
 #[derive(Serialize, Deserialize)]
 pub enum Question {
     After(Cursor),
     All,
+    /// Works for this long.
+    Report(Micros),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +48,18 @@ pub enum Answer {
     Existed(bool),
     Page(Page<Event>),
     All(Vec<Event>, Cursor),
+    Time(Millis),
+}
+
+/// Stands for data that takes [`CLONE_COST`] to copy.
+#[derive(Serialize, Deserialize)]
+struct Bulk;
+
+impl Clone for Bulk {
+    fn clone(&self) -> Self {
+        spend(CLONE_COST.get());
+        Self
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -47,6 +69,7 @@ pub struct Coordinator {
     feed: Feed<Event>,
     /// All that the feed has ever had.
     events: Vec<Event>,
+    bulk: Bulk,
 }
 
 impl Default for Coordinator {
@@ -56,6 +79,7 @@ impl Default for Coordinator {
             leases: BTreeMap::new(),
             feed: Feed::with_capacity(KEPT),
             events: Vec::new(),
+            bulk: Bulk,
         }
     }
 }
@@ -86,13 +110,21 @@ impl Model for Coordinator {
             Order::Renew(lease, time) => {
                 Answer::Existed(self.leases.insert(lease, context.unix_ms + time).is_some())
             }
+            Order::Work(time) => {
+                spend(time);
+                Answer::Time(context.unix_ms)
+            }
         }
     }
 
-    fn query(&self, _: Context, question: Question) -> Answer {
+    fn query(&self, context: Context, question: Question) -> Answer {
         match question {
             Question::After(cursor) => Answer::Page(self.feed.page(cursor, |_| true)),
             Question::All => Answer::All(self.events.clone(), self.feed.cursor()),
+            Question::Report(time) => {
+                spend(time);
+                Answer::Time(context.unix_ms)
+            }
         }
     }
 
@@ -103,6 +135,7 @@ impl Model for Coordinator {
     fn expire(&mut self, context: Context) {
         for (lease, _) in Vec::from_iter(self.leases.extract_if(.., |_, end| *end <= context.unix_ms)) {
             self.record(context, Event::Expired(lease));
+            ENDED.with_borrow_mut(|all| all.insert(lease));
         }
     }
 }

@@ -216,6 +216,7 @@ pub fn reset() {
     IS_FIXED.set(false);
     SETS.set(0);
     RUNS.set(None);
+    coordinator::ENDED.take();
 }
 
 pub fn spend(time: Micros) {

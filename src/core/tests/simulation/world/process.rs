@@ -40,6 +40,7 @@ pub enum Ask {
     SetPriority(NodeId, u8),
     Snapshot,
     AlignStates,
+    AlignTime,
 }
 
 /// The input that gets no `Output::Done`.
@@ -190,6 +191,7 @@ impl<S: State> Process for Running<S> {
             Ask::Leave => self.machine.leave(tag),
             Ask::Snapshot => self.machine.snapshot(tag),
             Ask::AlignStates => self.machine.align_states(tag),
+            Ask::AlignTime => self.machine.align_time(tag),
         }
     }
 
