@@ -11,6 +11,7 @@ use core::mem;
 use bytes::Bytes;
 
 use super::action::Action;
+use super::admission::confirmation::BARRIER;
 use super::admission::guards::NO_ROOM_FOR_REQUEST;
 use super::admission::login::Login;
 use super::batching::pipeline::Pipelines;
@@ -158,7 +159,13 @@ impl Connection {
             Event::Input if self.phase == Phase::Open => self.client.note_activity(step.now),
             Event::Input => self.discard_input(),
             Event::InputEnded => self.end_input(),
-            Event::Reply { number, outcome } => self.on_outcome(number, outcome, step),
+            Event::Reply { number: BARRIER, outcome } => self.confirm_login(BARRIER, &outcome, step),
+            Event::Reply { number, outcome } => {
+                if !self.login.confirmation.is_done() {
+                    self.confirm_login(number, &outcome, step);
+                }
+                self.on_outcome(number, outcome, step);
+            }
             Event::Clients(lines) => self.on_clients(&lines),
             Event::Invalidate(keys) => self.invalidate(keys, step),
             Event::Notice(notice) => self.on_notice(notice, step),

@@ -145,6 +145,12 @@ impl Connection {
         let writes_end = self.queue.writes_end;
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if !matches!(data.continuation, Continuation::Pass) {
+            // Otherwise a client that changes its own password at a follower would refute its login.
+            if let Continuation::Edit(editing) = &mut data.continuation
+                && !(self.login.confirmation.is_done() || step.context.process.node.leads)
+            {
+                data.request = editing.begin_with_barrier();
+            }
             // A barrier or a blocking read has `Kind::Write` only for ordering, and changes no data. Restore
             // `writes_end`, so that it does not count as a write whose reply must be delivered.
             let is_query = matches!(&data.continuation, Continuation::Block(it) if it.is_query());
@@ -178,6 +184,7 @@ impl Connection {
     pub(super) fn send_request(&mut self, number: u64, request: Request, step: &mut Step<'_>) {
         self.uses_data |= !matches!(request, Request::Barrier);
         self.has_sent_writes |= self.queue.has_write();
+        self.login.confirmation.sent(number, &request);
         self.time_request(number, &request, step);
         let id = RequestId { connection: self.id, number };
         step.out.push(Action::Request { id, epoch: self.refusals.epoch, request });

@@ -154,6 +154,82 @@ fn follower_ends_the_requests_of_a_user_who_has_lost_permissions() {
     }
 }
 
+/// Returns a follower that has the user `app` with the password `old`, and a new connection.
+fn follower_with_app() -> Harness {
+    let mut h = Harness::raised("");
+    assert_eq!(h.run("set k secret;acl setuser app on >old ~* +@all"), "+OK|+OK|");
+    h.process.node.leads = false;
+    h.reconnect();
+    h
+}
+
+/// Lets the follower apply new `rules` for the user in `record`, and then answers its requests.
+fn apply_rules(h: &mut Harness, record: &str, rules: &str) {
+    let mut amendment = crate::internal::Amendment::default();
+    amendment.set(&h.catalog, record.as_bytes(), rules.as_bytes());
+    h.outcome(&amendment.into_request());
+    h.process.access.adopt(&h.catalog);
+    h.step(Event::Wake);
+    h.settle();
+}
+
+#[test]
+fn login_at_a_lagging_follower_ends_when_the_follower_learns_that_the_password_was_old() {
+    fn test() {
+        for rules in ["on >new ~* +@all", "off >old ~* +@all"] {
+            for commands in ["", "get k", "set k v", "blpop jobs 0", "acl setuser app on >old"] {
+                let mut h = follower_with_app();
+                h.feed(format!("auth app old\r\n{commands}\r\n").as_bytes());
+                apply_rules(&mut h, "user/app", rules);
+                assert_eq!((h.closed, h.is_revoked), (true, !commands.is_empty()), "{rules}: {commands}");
+                assert!(!h.text().contains("secret"));
+            }
+        }
+    }
+    test();
+    quorate_core::internal::planted::assert_fails("old-password-logs-in", test);
+}
+
+#[test]
+fn confirmed_login_outlives_its_password() {
+    for (loses_barrier, commands, stays) in
+        [(false, "ping", true), (true, "ping", false), (true, "get k", true)]
+    {
+        let mut h = follower_with_app();
+        h.feed(b"auth app old\r\n");
+        assert_eq!(h.text(), "+OK\r\n", "a login waits for no other node");
+        if loses_barrier {
+            h.answer(Outcome::Refused(crate::replica::Refused::NoLeader));
+        }
+        h.run(commands);
+        apply_rules(&mut h, "user/app", "on >new ~* +@all");
+        assert_eq!(h.closed, !stays, "{commands}");
+    }
+}
+
+#[test]
+fn barrier_confirms_no_later_login() {
+    let mut h = follower_with_app();
+    h.feed(b"auth app old\r\nauth app old\r\nauth app old\r\n");
+    assert_eq!(h.requests.len(), 1);
+    h.answer(Outcome::Applied(1));
+    assert_eq!(h.requests.len(), 1);
+    apply_rules(&mut h, "user/app", "on >new ~* +@all");
+    assert!(h.closed);
+}
+
+#[test]
+fn first_password_reaches_a_new_connection_at_a_lagging_follower() {
+    for (commands, expected) in [("ping", NOAUTH), ("get k", "+PONG|")] {
+        let mut h = follower_with_app();
+        h.run(commands);
+        apply_rules(&mut h, "user/default", "on >new ~* +@all");
+        assert_eq!(h.run("ping"), expected);
+    }
+    let mut h = follower_with_app();
+    assert_eq!(h.run("config set requirepass new;ping"), "+OK|+PONG|");
+}
+
 #[test]
 fn joining_node_accepts_admin_commands_only_from_aclfile_users() {
     let mut h = Harness::raised("user admin on >p +@all");

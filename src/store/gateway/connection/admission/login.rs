@@ -11,7 +11,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::confirmation::Confirmation;
 use crate::command::{CommandInfo, Flag, Group};
+use crate::gateway::Process;
 use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
 use crate::gateway::connection::batching::assembly::split_reply;
 use crate::gateway::connection::step::Held;
@@ -42,6 +44,7 @@ pub(crate) struct Login {
     /// count at that time.
     generation: Option<u64>,
     catch_ups: u64,
+    pub(in crate::gateway::connection) confirmation: Confirmation,
     failures: u8,
     /// Whether the user may run all commands on all keys. `is_unrestricted` additionally requires access to all
     /// channels.
@@ -74,6 +77,16 @@ impl Login {
         self.generation != Some(access.generation())
     }
 
+    /// Returns whether this login may have been checked against outdated users, and would fail now.
+    ///
+    /// A leader has the newest users, unless it has just taken office. It then catches up first, which `renew_login` notices.
+    pub(super) fn is_refuted(&self, process: &Process) -> bool {
+        let accepts = |user: Arc<User>| user.accepts(self.password.as_ref());
+        !(self.confirmation.is_done() || process.node.leads || planted!("old-password-logs-in"))
+            && !process.access.is_in_file(self.name())
+            && !process.access.user(self.name()).is_some_and(accepts)
+    }
+
     /// Returns whether a data command can skip both the permission check and the audit log.
     #[inline]
     pub(in crate::gateway::connection) fn passes(&self, info: &CommandInfo) -> bool {
@@ -96,7 +109,7 @@ impl Login {
 }
 
 impl Connection {
-    /// Ends the connection if its user has lost permissions while it has requests at a follower.
+    /// Ends the connection if it has requests at a follower while its user loses permissions, or its login is refuted.
     ///
     /// A follower may have admitted those requests after the change was acknowledged elsewhere, and before it has applied
     /// that. Call this before any reply is taken, because a read that waited for the change sees later data. A blocked
@@ -104,22 +117,26 @@ impl Connection {
     #[cold]
     pub(in crate::gateway::connection) fn revoke_requests(&mut self, step: &mut Step<'_>) {
         let (process, pending) = (step.context.process, self.queue.pending());
-        let Some(old) = self.login.user.as_ref().filter(|_| !process.node.leads && !self.is_blocked) else {
+        let Some(old) = self.login.user.as_ref().filter(|_| !process.node.leads && !pending.is_empty())
+        else {
             return;
         };
-        let new = process.access.user(&old.name);
-        if pending.is_empty() || new.is_some_and(|new| new.identity == old.identity && new.covers(old)) {
+        let covers = |new: Arc<User>| new.identity == old.identity && new.covers(old);
+        if !self.login.is_refuted(process)
+            && (self.is_blocked || process.access.user(&old.name).is_some_and(covers))
+        {
             return;
         }
         step.out.push(Action::Observe(Interest::Revoked));
-        if pending.reads > 0 { self.close(step) } else { self.close_after_replies() }
+        if pending.reads > 0 || self.is_blocked { self.close(step) } else { self.close_after_replies() }
     }
 
     /// Reloads the node's options and the connection's user after either has changed.
     ///
     /// As in Redis, a connection stays logged in if its user gets a new password or is switched `off`. The
     /// connection closes if its user was deleted. The password is verified again only if the node has caught up
-    /// since the last lookup, because the login may then have been checked against outdated users.
+    /// since the last lookup, or if the login is not [confirmed](super::confirmation), because it may then have been checked
+    /// against outdated users.
     #[cold]
     pub(in crate::gateway::connection) fn renew_login(&mut self, step: &Step<'_>) {
         self.follow_options(&step.context.process.guards.options);
@@ -132,7 +149,13 @@ impl Connection {
             self.set_user(None, step);
             return self.close_after_replies();
         };
-        if self.login.catch_ups == access.catch_ups.get() || new.accepts(self.login.password.as_ref()) {
+        if new.accepts(self.login.password.as_ref()) {
+            return self.set_user(Some(new), step);
+        } else if self.login.catch_ups == access.catch_ups.get()
+            && !self.login.is_refuted(step.context.process)
+        {
+            // The login has come before this change, so no later change may refute it.
+            self.login.confirmation.finish();
             return self.set_user(Some(new), step);
         }
         self.set_user(None, step);
@@ -148,6 +171,7 @@ impl Connection {
     pub(in crate::gateway) fn log_out(&mut self, step: &Step<'_>) {
         let default = step.context.process.access.user(DEFAULT);
         self.login.password = None;
+        self.login.confirmation.reset();
         self.set_user(default.filter(|user| user.accepts(None) && !self.login.is_in_reserve), step);
     }
 
@@ -229,7 +253,11 @@ impl Connection {
             return Err(Reply::error(self.close_over_limit()));
         }
         self.login.password = Some(password);
+        self.login.confirmation.reset();
         self.set_user(Some(user), step);
+        if !process.access.is_in_file(name) {
+            self.ask_for_confirmation(step);
+        }
         Ok(())
     }
 

@@ -14,10 +14,12 @@
 //! The other files support the checks:
 //!
 //! * `once.rs` makes sure that no check gives a final error to a `ONCE` retry that may already have run.
+//! * `confirmation.rs` ends a login that a lagging node has checked against an old password.
 //! * `readonly.rs` decides when `READONLY` permits stale reads.
 //! * `audit.rs` writes the audit log lines for denied logins and administrative commands.
 
 pub(super) mod audit;
+pub(super) mod confirmation;
 pub(super) mod guards;
 pub(super) mod login;
 pub(super) mod once;

@@ -94,6 +94,12 @@ impl Editing {
         Ok(amendment.into_request())
     }
 
+    /// Forgets the planned amendment, and returns the barrier after which it is planned again.
+    pub(in crate::gateway::connection) fn begin_with_barrier(&mut self) -> Request {
+        self.reply = None;
+        Request::Barrier
+    }
+
     /// Advances the change with the outcome of its pending request. Returns `Ok` with the next request, or
     /// `Err` with the final outcome.
     ///

@@ -10,6 +10,7 @@
 
 use alloc::boxed::Box;
 
+use crate::gateway::connection::admission::confirmation::BARRIER;
 use crate::gateway::connection::step::Phase;
 use crate::gateway::connection::{Connection, Event, Step};
 use crate::replica::Outcome;
@@ -47,9 +48,10 @@ impl Connection {
         step: &mut Step<'_>,
     ) {
         let (now, process) = (step.now.mono, step.context.process);
-        let is_reply = matches!(event, Event::Reply { .. });
+        let is_reply = matches!(event, Event::Reply { number, .. } if number != BARRIER);
         let has_failed =
-            matches!(event, Event::Reply { outcome: Outcome::Refused(_) | Outcome::Undetermined, .. });
+            matches!(event, Event::Reply { outcome: Outcome::Refused(_) | Outcome::Undetermined, .. })
+                && is_reply;
         if process.draining {
             let heard_at = self.client.last_activity;
             let drain = self.drain.get_or_insert_with(|| Box::new(Drain { heard_at, held_since: None }));
