@@ -75,9 +75,13 @@ pub(crate) const UNREAD_REPLIES: usize = 64 << 20;
 /// cluster version 6.
 pub(crate) const SESSION_BYTES: u64 = 64 << 20;
 
-/// The bytes that all idempotency keys may count together with their replies. Beyond this limit, new keys are refused. Cluster
-/// version 11 fixes this value.
-pub(crate) const KEY_BYTES: u64 = 256 << 20;
+/// The bytes that all idempotency keys may count together with their replies, unless the catalog has another limit. Beyond the
+/// limit, new keys are refused. Cluster version 12 fixes this value. It gives one user room for 1,000 keys a second for an hour,
+/// with replies of 300 bytes.
+pub(crate) const KEY_BYTES: u64 = 2 << 30;
+
+/// The same limit at cluster version 11, where it cannot be changed.
+pub(crate) const KEY_BYTES_OF_VERSION_11: u64 = 256 << 20;
 
 /// The maximum number of replies that all sessions together cache for retries. Beyond this limit, a session
 /// with many cached replies must acknowledge some of them first.

@@ -90,6 +90,7 @@ fn of_embedded_node() -> Metrics {
         node.shutdown().unwrap();
     }
     check_complete(&all, "src/core/node/embedded/health.rs");
+    check_complete(&all, "src/core/node/embedded/keys.rs");
     all
 }
 

@@ -5,7 +5,7 @@ use core::mem;
 
 use super::lane::Lane;
 use super::{Action, Call, CallError, Clerk, Pending};
-use crate::replica::{Kind, Refused};
+use crate::replica::{Key, Kind, Refused};
 
 /// How much more a clerk would take at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl<T> Clerk<T> {
         out.push(Action::Done { tag, result: Err(CallError::Refused(refused)) });
     }
 
-    fn accept(&mut self, tag: T, call: Call, out: &mut Vec<Action<T>>) {
+    fn accept(&mut self, tag: T, mut call: Call, out: &mut Vec<Action<T>>) {
         self.bytes += call.len();
         self.last_ordinal += 1;
         if call.is_command()
@@ -62,7 +62,13 @@ impl<T> Clerk<T> {
         {
             self.session.rest();
         }
-        let (deadline, is_read) = (self.now.saturating_add(self.config.call_timeout), call.is_read());
+        let mut timeout = self.config.call_timeout;
+        if let Call::Other(request) = &mut call
+            && !planted!("retry-outlasts-its-key")
+        {
+            timeout = Key::outlast_retries(request, timeout);
+        }
+        let (deadline, is_read) = (self.now.saturating_add(timeout), call.is_read());
         let ordinal = if is_read { self.doubts.awaited } else { self.last_ordinal };
         let kind = (self.config.starts_slowly && call.is_command()).then(|| Kind::of_command(call.payload()));
         let (is_held, may_batch) = (is_read && ordinal > self.doubts.settled, self.may_batch(&call));

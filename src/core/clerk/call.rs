@@ -268,8 +268,14 @@ impl fmt::Display for CallError {
                     "the session is closed or has expired, so it is unknown whether an earlier attempt has run; \
                      read the state to find out, and open a new session"
                 }
-                SessionError::KeyReused => "not done: this key has been used for another command; give each request a key of its own",
-                SessionError::KeysFull => "not done: too many keys are kept; call again when some have expired, and keep keys for a shorter time",
+                SessionError::KeyReused => {
+                    "not done: this key has been used for another command; if this call repeats that request, it has run \
+                     already, and Keyed::matching lets later repetitions get their reply; only another request needs a new key"
+                }
+                SessionError::KeysFull => {
+                    "not done: too many keys are kept; call again when some have expired, and raise max_key_bytes or keep \
+                     keys for a shorter time"
+                }
                 SessionError::Stale => "the session has passed this number, and no longer has its reply",
                 SessionError::ReplyDropped => {
                     "done, but the reply was dropped because all sessions together kept too much"

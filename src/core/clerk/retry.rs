@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::{Action, AttemptId, Call, CallError, Clerk, Pending};
 use crate::raft::NodeId;
-use crate::replica::{Outcome, Refused, Request, SessionError, panic_in};
+use crate::replica::{Key, Outcome, Refused, Request, SessionError, panic_in};
 use crate::time::Micros;
 
 /// The backoff before the third attempt, in microseconds. The backoff doubles with each further attempt, up to
@@ -148,6 +148,12 @@ impl<T> Clerk<T> {
 
     /// Handles a session error in the answer to `pending`, and returns whether a retry may succeed.
     fn follow_session_error(&mut self, pending: &mut Pending<T>, why: SessionError) -> bool {
+        // No key gets this error, except from a cluster that is too old to know its form.
+        if let (SessionError::Expired, Call::Other(request)) = (why, &mut pending.call)
+            && Key::stop_matching(request)
+        {
+            return true;
+        }
         let Some(number) = pending.number else {
             // The request is not a write in the clerk's session. Either it belongs to a session that the caller
             // manages, or the clerk failed to open its own session. The error is final.

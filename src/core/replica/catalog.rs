@@ -89,6 +89,9 @@ impl Catalog {
     /// The name of the record that exists while a node's database is short of space, from cluster version 11 on.
     pub(crate) const LACKS_SPACE: &[u8] = b"lacks-space";
 
+    /// The name of the record that holds the limit on idempotency keys as a `u64`, from cluster version 12 on.
+    pub(crate) const MAX_KEY_BYTES: &[u8] = b"max-key-bytes";
+
     /// The name prefix of the records that define users.
     pub const USER: &[u8] = b"user/";
 

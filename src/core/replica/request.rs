@@ -337,7 +337,7 @@ pub enum SessionError {
     /// The command has already run, but its stored reply was discarded because all sessions together exceeded
     /// their memory budget. Occurs from cluster version 6 on.
     ReplyDropped,
-    /// The call's [idempotency key](crate::typed::calls::Keyed) has been used for another command.
+    /// The call's [idempotency key](crate::typed::calls::Keyed) has been used for another request.
     KeyReused,
     /// The call's idempotency key is new, and the keys of this user or of all users have used up their budget.
     KeysFull,

@@ -16,7 +16,7 @@
 //!            version u32 = 5 | the same | length u32 | the parts of a request, if there are any (see `parts`)
 //! a session  length u32 of the rest | id u64 | floor u64 | used_ms u64 | window u64 | reply_bytes u64 | ttl_ms u64
 //!            | nonce length u8 | nonce | replies u32 | for each: seq u64, length u32, bytes
-//! a key      the same, from cluster version 11 on (see `session/keys.rs`)
+//! a key      counts as a session, from cluster version 11 on (see `session/keys/record.rs`)
 //! state      the rest: what the state machine's view writes, or an exported database (see `durable/export.rs`)
 //! ```
 
@@ -27,7 +27,7 @@ use core::fmt;
 use bytes::{BufMut, Bytes};
 
 use super::parts::Parts;
-use super::session::Session;
+use super::session::{KeysView, Session, Stored};
 use super::unix_time::UnixTime;
 use super::{Catalog, SessionId, StateError, StateMachine, View};
 use crate::raft::{LogId, Stamp, Version};
@@ -66,12 +66,13 @@ pub struct ReplicaView<S: StateMachine> {
     pub(super) state: S::View,
 }
 
-/// The part of a snapshot before the application's state: the header, the request fragments and the sessions.
+/// The part of a snapshot before the application's state: the header, the request fragments, the sessions and the keys.
 pub(super) struct Head {
     header: Option<Vec<u8>>,
     parts: vec::IntoIter<Bytes>,
     version: Version,
     sessions: vec::IntoIter<(SessionId, Arc<Session>)>,
+    keys: KeysView,
 }
 
 impl Head {
@@ -81,6 +82,7 @@ impl Head {
         version: Version,
         catalog: &Catalog,
         sessions: Vec<(SessionId, Arc<Session>)>,
+        keys: KeysView,
     ) -> Self {
         let form = match version {
             Version::FIRST => FIRST,
@@ -89,11 +91,17 @@ impl Head {
             _ => WITH_CATALOG,
         };
         let mut header = Vec::with_capacity(TIMED_HEADER);
-        write_header(form, applied, clocks, version, sessions.len(), &mut header);
+        write_header(form, applied, clocks, version, sessions.len() + keys.len(), &mut header);
         if form >= WITH_CATALOG {
             write_catalog(catalog, &mut header);
         }
-        Self { header: Some(header), parts: Vec::new().into_iter(), version, sessions: sessions.into_iter() }
+        Self {
+            header: Some(header),
+            parts: Vec::new().into_iter(),
+            version,
+            sessions: sessions.into_iter(),
+            keys,
+        }
     }
 
     /// Adds the fragments of an unfinished long request. The header switches to the format `WITH_PARTS` only if
@@ -116,10 +124,13 @@ impl Head {
         while out.len() - start < target.max(1) {
             if let Some(part) = self.parts.next() {
                 out.extend_from_slice(&part);
-                continue;
+            } else if let Some((id, session)) = self.sessions.next() {
+                write_session(id, &session, out);
+            } else if let Some(keys) = self.keys.next_page() {
+                keys.for_each(|key| write_stored(Stored::Key(key), self.version, out));
+            } else {
+                break;
             }
-            let Some((id, session)) = self.sessions.next() else { break };
-            write_session(id, &session, out);
         }
         out.len() > start
     }
@@ -235,7 +246,16 @@ pub(super) fn write_catalog(catalog: &Catalog, out: &mut Vec<u8>) {
     out.put_slice(catalog.bytes());
 }
 
-pub(super) fn write_session(id: SessionId, session: &Session, out: &mut Vec<u8>) {
+/// Appends a session or a key in the form that all members of a cluster with this `version` can read.
+pub(super) fn write_stored(stored: Stored<'_>, version: Version, out: &mut Vec<u8>) {
+    match stored {
+        Stored::Session(id, session) => write_session(id, session, out),
+        Stored::Key(key) if version.has_compact_keys() => key.write(out),
+        Stored::Key(key) => write_session(key.id, &key.to_session(), out),
+    }
+}
+
+fn write_session(id: SessionId, session: &Session, out: &mut Vec<u8>) {
     let start = out.len();
     out.put_u32_le(0);
     out.put_u64_le(id);

@@ -1,6 +1,7 @@
 //! What a replica reports about itself and its state. None of these methods changes anything.
 
 use super::apply::Machine;
+use super::session::{KeyBudget, KeyUsage};
 use super::unix_time::LEAST_ERROR;
 use super::{Catalog, Config, Context, Replica, ReplicaView, StateMachine, StateSize, Usage};
 use crate::raft::{self, LogId, Raft, Version};
@@ -91,10 +92,25 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether some user would be refused a new session at the Unix time `wall`.
     pub(crate) fn lacks_sessions(&self, max_sessions: usize, wall: crate::time::Millis) -> bool {
-        // The clock of the sessions moves only with entries, of which a quiet cluster has none.
+        self.machine.sessions.are_short(max_sessions, self.session_time(wall))
+    }
+
+    /// Returns the limit on idempotency keys as of the last applied entry.
+    pub(crate) fn key_budget(&self) -> KeyBudget {
+        KeyBudget::of(self.machine.version, &self.machine.catalog)
+    }
+
+    /// Returns how much of their budget the idempotency keys take at the Unix time `wall`.
+    pub(crate) fn key_usage(&self, wall: crate::time::Millis) -> KeyUsage {
+        self.machine.sessions.key_usage(self.key_budget(), self.session_time(wall))
+    }
+
+    /// Estimates the clock of the sessions at the Unix time `wall`. That clock moves only with entries, of which a quiet
+    /// cluster has none.
+    fn session_time(&self, wall: crate::time::Millis) -> crate::time::Millis {
         let machine = &self.machine;
         let quiet = wall.saturating_sub(machine.unix.at(machine.stamp.unix_ms));
-        machine.sessions.are_short(max_sessions, machine.stamp.cluster_ms.saturating_add(quiet))
+        machine.stamp.cluster_ms.saturating_add(quiet)
     }
 
     /// Returns the milliseconds by which the state's time is ahead of the voters' clocks, if that needs an operator. `wall` is

@@ -102,9 +102,10 @@ impl<M: Interface, C: Writer<M> + Unwrapped> Writer<M> for UntilKnown<C> {
 /// always safe, and is the way to learn an [unknown outcome](CallError::Undetermined).
 ///
 /// * [`SessionError::KeyReused`]: the key was used for another command. Commands are compared by their encodings, apart
-///   from fields that have their defaults. So keep a `HashMap` and the time of the attempt out of them.
-/// * [`SessionError::KeysFull`]: each key counts 384 bytes and its reply, and all keys may count 256 MiB. The last quarter of
-///   that is for users with less than a hundredth. So one user has room for about 500,000 keys.
+///   from fields that have their defaults. If a command has a salt, a `HashMap` or the time of the attempt, use
+///   [`matching`](Self::matching).
+/// * [`SessionError::KeysFull`]: the keys have reached [their limit](crate::node::embedded::Config::max_key_bytes). By default,
+///   one user has room for 1,000 keys a second with replies of 300 bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Keyed<C>(C, Key);
 
@@ -115,10 +116,22 @@ impl<C: Unwrapped> Keyed<C> {
     }
 
     /// Sets how long the cluster keeps the key at least. That is at most a week, and a longer `time` counts as a week. The
-    /// first call with a key decides.
+    /// first call with a key decides. The call's timeout is added, so that no retry outlasts the key.
     #[must_use]
     pub fn kept_for(self, time: Duration) -> Self {
         Self(self.0, self.1.kept_for(time))
+    }
+
+    /// Says what identifies the request, such as the body of an HTTP request. A repetition with the same `request` gets the first
+    /// reply even if its command differs, for example by a fresh salt. With another `request`, it fails with
+    /// [`SessionError::KeyReused`].
+    ///
+    /// The cluster stores a quick hash of `request`, so leave passwords out of it. The hash has 24 bits, so one reuse in 16
+    /// million is taken for a repetition. The commands are still compared if only one of two calls has a `request`, or if the
+    /// first call ran below cluster version 12.
+    #[must_use]
+    pub fn matching(self, request: impl AsRef<[u8]>) -> Self {
+        Self(self.0, self.1.matching(request.as_ref()))
     }
 
     /// Runs a `command` of a state that has no [`#[calls]`](crate::calls), and returns what the caller's own `write` returns.

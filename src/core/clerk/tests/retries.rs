@@ -1,6 +1,7 @@
 //! Tests of the node that gets the next attempt, and of the last attempt of a call.
 
 use super::*;
+use crate::replica::Key;
 
 fn reading() -> Clerk {
     let mut clerk = clerk();
@@ -115,4 +116,36 @@ fn failed_opening_is_repeated_with_the_same_nonce_and_an_expired_session_with_an
     answer(&mut clerk, 2, Outcome::SessionOpened(SESSION));
     let next = requests(answer(&mut clerk, 3, Outcome::Session(SessionError::Expired)));
     assert!(matches!(next[..], [Request::OpenSession { .. }]) && next != opening, "{next:?}");
+}
+
+/// Makes a call under `key`, and returns its first attempt.
+fn keyed(clerk: &mut Clerk, key: Key) -> Vec<Request> {
+    requests(clerk.step(0, Event::Call { tag: 1, call: Call::Other(key.request("w".into())) }))
+}
+
+fn key_for(seconds: u64) -> Key {
+    Key::new(b"click").kept_for(core::time::Duration::from_secs(seconds))
+}
+
+#[test]
+fn key_outlasts_the_retries_of_its_call() {
+    fn test() {
+        for (timeout, seconds, kept) in [(10_000_000, 2, 12), (1, 60, 61), (Micros::MAX, 1, 3_601)] {
+            let mut clerk = Clerk::new(Config { call_timeout: timeout, ..Config::new([NodeId(1)], 42) });
+            assert_eq!(keyed(&mut clerk, key_for(seconds)), [key_for(kept).request("w".into())]);
+            let last = clerk.step((kept - seconds) * 1_000_000, Event::Lost { attempt: 1 });
+            assert_eq!(last, [failed(1, CallError::Undetermined)]);
+        }
+    }
+    test();
+    assert_fails("retry-outlasts-its-key", test);
+}
+
+#[test]
+fn key_stops_matching_if_the_cluster_takes_it_for_an_unknown_session() {
+    let (mut clerk, expired) = (clerk(), Outcome::Session(SessionError::Expired));
+    let sent = keyed(&mut clerk, key_for(2).matching(b"body"));
+    assert_eq!(sent, [key_for(12).matching(b"body").request("w".into())]);
+    assert_eq!(requests(answer(&mut clerk, 1, expired.clone())), [key_for(12).request("w".into())]);
+    assert_eq!(answer(&mut clerk, 2, expired), [failed(1, CallError::Session(SessionError::Expired))]);
 }

@@ -30,6 +30,11 @@ pub struct Config {
     pub options: Options,
     /// How long a call is retried before it fails, in microseconds. The default is 10 s.
     pub call_timeout: Micros,
+    /// The bytes that all [idempotency keys](crate::typed::calls::Keyed) may count, 2 GiB by default. A key counts 128 bytes and
+    /// its reply, which is about the memory that it takes. The last quarter is for users with less than a hundredth.
+    ///
+    /// The leader's value holds for the whole cluster, from cluster version 12 on. A lower limit drops no key.
+    pub max_key_bytes: u64,
     /// Whether this node wants no vote, and only keeps a copy of the state. Off by default.
     pub is_learner: bool,
     /// Whether members may connect without a credential. This matters only to a driver that reports such connections.
@@ -69,6 +74,7 @@ impl Config {
             node,
             options: Options::embedded(),
             call_timeout: 10_000_000,
+            max_key_bytes: crate::budget::KEY_BYTES,
             is_learner,
             accepts_plain_peers: false,
             nonce: random,

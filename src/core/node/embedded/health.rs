@@ -225,6 +225,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 .chain(upgrade)
                 .chain(time)
                 .chain(self.migrating.warning())
+                .chain(self.key_warning())
                 .chain(of_cluster)
                 .collect(),
         }
@@ -267,14 +268,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.pulse.next_at = self.now.mono.saturating_add(INTERVAL);
         let own = Vitals {
             is_unready: self.why_not_ready().is_some(),
-            lacks_space: self.shortage.is_own,
+            lacks_space: self.lacks_space,
             ..Vitals::default()
         };
         self.events.push(Event::Vitals(own.into()));
     }
 
     /// Returns each reason for which a write may fail here, and whether it holds.
-    fn refusals(&self) -> [(&'static str, bool); 5] {
+    fn refusals(&self) -> [(&'static str, bool); 6] {
         let node = &self.node;
         let refuses_growth =
             node.replica().is_some_and(|it| !it.catalog().get(Catalog::LACKS_SPACE).is_empty());
@@ -284,6 +285,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             ("not-migrated", self.migrating.refuses_any()),
             ("doubted", node.scene().is_doubted()),
             ("split", node.divergence.is_split()),
+            ("keys-full", self.refuses_keys()),
         ]
     }
 
@@ -314,6 +316,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             let help = "The number of migrations that have run. The label is their highest version.";
             page.by("quorate_migrations", help, "last", [(version, *count)]);
         }
+        self.add_key_metrics(&mut page);
         page.family("quorate_call_duration_seconds", "The time from a call at this node to its result.");
         page.calls(self.clerk.meter.iter().flat_map(|it| it.used()));
         for (name, help, time) in [

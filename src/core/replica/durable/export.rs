@@ -14,6 +14,7 @@ use bytes::{Buf, BufMut};
 use super::{Casts, Export, StateError};
 use crate::raft::{LogId, Stamp, Version};
 use crate::replica::apply::Machine;
+use crate::replica::session::KeysView;
 use crate::replica::snapshot::{Clocks, Head};
 use crate::replica::unix_time::UnixTime;
 use crate::replica::{Catalog, RestoreError, StateMachine, View};
@@ -41,7 +42,8 @@ impl Exported {
     /// snapshot has none.
     pub(crate) fn founding(export: Export) -> Self {
         let clocks = Clocks { stamp: Stamp::default(), unix: UnixTime::default() };
-        let head = Head::new(Self::FOUNDING, clocks, Version::FIRST, &Catalog::default(), Vec::new());
+        let (catalog, keys) = (Catalog::default(), KeysView::default());
+        let head = Head::new(Self::FOUNDING, clocks, Version::FIRST, &catalog, Vec::new(), keys);
         Self { head, digest: Some(0), chunks: Some(export), error: None }
     }
 

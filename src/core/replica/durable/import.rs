@@ -78,7 +78,7 @@ fn complete<S: StateMachine>(
     planted!("old-records-outlive-an-import" => stored.clear());
     let mut machine = Machine::restored(restored);
     machine.sessions.track_changes();
-    let records = records::all(&mut machine, home, stored.into_iter().map(|(key, _)| key));
+    let records = records::all(&mut machine, home, stored);
     let database = (casts.exclusive)(&mut machine.state);
     database.begin()?;
     database.commit(&records)?;

@@ -18,7 +18,8 @@ use bytes::{Buf, BufMut};
 use crate::checksum;
 use crate::raft::{DiskId, NodeId};
 use crate::replica::apply::Machine;
-use crate::replica::snapshot::{Clocks, WITH_CATALOG, write_catalog, write_header, write_session};
+use crate::replica::session::Stored;
+use crate::replica::snapshot::{Clocks, WITH_CATALOG, write_catalog, write_header, write_stored};
 use crate::replica::unix_time::UnixTime;
 use crate::replica::{Catalog, ReplicaRestorer, RestoreError, Restored, Restorer, StateKind, StateMachine};
 
@@ -57,20 +58,32 @@ pub(super) fn changed<S>(machine: &mut Machine<S>, home: Home, has_new_catalog: 
     if has_new_catalog && !planted!("catalog-is-not-stored") {
         records.push(record(CATALOG, |out| write_catalog(&machine.catalog, out)));
     }
-    for (id, session) in machine.sessions.take_changes() {
-        planted!("replies-are-not-stored" => if session.is_some_and(|it| !it.replies.is_empty()) { continue });
-        records.push(session.map_or((id, None), |it| record(id, |out| write_session(id, it, out))));
+    for (id, stored) in machine.sessions.take_changes() {
+        let has_replies = |it: Stored<'_>| !matches!(it, Stored::Session(_, it) if it.replies.is_empty());
+        if planted!("replies-are-not-stored") && stored.is_some_and(has_replies) {
+            continue;
+        }
+        records.push(stored.map_or((id, None), |it| record(id, |out| write_stored(it, version, out))));
     }
     records
 }
 
-/// Returns all records of `machine`, and deletes those among the keys `stored` that it does not have.
-pub(super) fn all<S>(machine: &mut Machine<S>, home: Home, stored: impl Iterator<Item = u64>) -> Vec<Change> {
-    let sessions = machine.sessions.view();
-    let is_stale = |key: &u64| *key > CATALOG && sessions.binary_search_by_key(key, |it| it.0).is_err();
+/// Returns the changes after which a database with the records `old` has exactly those of `machine`. An import has usually
+/// brought most of them already, and millions of keys should not be written twice.
+pub(super) fn all<S>(machine: &mut Machine<S>, home: Home, mut old: Vec<(u64, Vec<u8>)>) -> Vec<Change> {
+    old.sort_unstable_by_key(|(key, _)| *key);
+    let mut old = old.into_iter().filter(|(key, _)| *key > CATALOG).peekable();
     let mut records = changed(machine, home, true);
-    records.extend(stored.filter(is_stale).map(|key| (key, None)));
-    records.extend(sessions.iter().map(|(id, it)| record(*id, |out| write_session(*id, it, out))));
+    for stored in machine.sessions.stored() {
+        let (id, value) = record(stored.id(), |out| write_stored(stored, machine.version, out));
+        while let Some((stale, _)) = old.next_if(|(key, _)| *key < id) {
+            records.push((stale, None));
+        }
+        if old.next_if(|(key, _)| *key == id).map(|(_, value)| value) != value {
+            records.push((id, value));
+        }
+    }
+    records.extend(old.map(|(stale, _)| (stale, None)));
     records
 }
 

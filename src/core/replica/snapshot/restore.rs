@@ -11,7 +11,7 @@ use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
 use crate::replica::durable::{Chunks, Sink};
 use crate::replica::envelope::take_u64;
 use crate::replica::parts::Parts;
-use crate::replica::session::{KeptReply, Limits, Session, Sessions, is_key};
+use crate::replica::session::{KeptReply, Limits, Record, Session, Sessions, is_key};
 use crate::replica::unix_time::UnixTime;
 use crate::replica::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateKind, StateMachine};
 use crate::time::Millis;
@@ -217,10 +217,32 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         }
     }
 
-    /// Parses the complete session record in `partial`, checks it against the header and the earlier sessions,
-    /// and adds it.
+    /// Parses the complete record of a session or a key in `partial`, and adds it.
     fn session(&mut self) -> Result<(), RestoreError> {
-        let (id, session) = read_session(self.partial.get(4..).unwrap_or_default())?;
+        let compact =
+            Record::read(&self.partial).filter(|it| is_key(it.0.id) && self.version.has_compact_keys());
+        let id = if let Some((key, _)) = compact {
+            self.check_order(key.id, key.used_ms)?;
+            self.sessions.restore_key(key);
+            key.id
+        } else {
+            let (id, session) = read_session(self.partial.get(4..).unwrap_or_default())?;
+            self.check_order(id, session.used_ms)?;
+            if is_key(id) {
+                self.sessions
+                    .restore_key(Record::of_session(id, &session).ok_or(RestoreError::Malformed("a key"))?);
+            } else if !self.sessions.insert(id, session) {
+                return Err(RestoreError::Malformed("two sessions have one nonce"));
+            }
+            id
+        };
+        self.last_session = id;
+        self.partial.clear();
+        Ok(())
+    }
+
+    /// Checks the id and the time of a session or a key against the header and the earlier records.
+    fn check_order(&self, id: SessionId, used_ms: Millis) -> Result<(), RestoreError> {
         // A successor's ids are indexes plus a number that only its cluster id tells.
         let highest = if self.version.has_unique_sessions() {
             self.applied.index.saturating_add(1 << 47)
@@ -230,14 +252,9 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         if id <= self.last_session || (id > highest && !(is_key(id) && self.version.has_keys())) {
             return Err(RestoreError::Malformed("a session's id is out of order"));
         }
-        if session.used_ms > self.stamp.cluster_ms {
+        if used_ms > self.stamp.cluster_ms {
             return Err(RestoreError::Malformed("a session was used after the snapshot"));
         }
-        if !self.sessions.insert(id, session) {
-            return Err(RestoreError::Malformed("two sessions have one nonce"));
-        }
-        self.last_session = id;
-        self.partial.clear();
         Ok(())
     }
 }
@@ -306,6 +323,9 @@ impl<S: StateMachine> ReplicaRestorer<S> {
                 Stage::Sessions(left) => {
                     if self.gather_sized(&mut chunk) {
                         self.session()?;
+                        if left == 1 && !self.sessions.index_keys() {
+                            return Err(RestoreError::Malformed("two keys have one name"));
+                        }
                         self.stage = stage_after(left - 1);
                     }
                 }

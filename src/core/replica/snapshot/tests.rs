@@ -3,10 +3,10 @@
 use super::restore::read_session;
 use super::*;
 use crate::raft::{CLUSTER_VERSION, Entry, EntryKind};
-use crate::replica::apply::Machine;
+use crate::replica::apply::{Machine, Numbered};
 use crate::replica::session::{KeptReply, Limits};
 use crate::replica::testing::Tape;
-use crate::replica::{MAX_NONCE, RestoreError, Restorer, StateKind};
+use crate::replica::{Key, MAX_NONCE, Request, RestoreError, Restorer, StateKind};
 use crate::rng::Rng;
 
 const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
@@ -130,7 +130,8 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
         let shared = records.iter().map(|(id, s)| (*id, Arc::new(s.clone()))).collect();
         let clocks = Clocks { stamp: Stamp { unix_ms: 5, cluster_ms: 50 }, unix: UnixTime::default() };
         let version = Version::FIRST;
-        let head = Head::new(LogId::new(1, 9), clocks, version, &Catalog::default(), shared);
+        let head =
+            Head::new(LogId::new(1, 9), clocks, version, &Catalog::default(), shared, KeysView::default());
         let (mut view, mut out) = (ReplicaView::<Tape> { head, state: Tape::empty(1).view() }, Vec::new());
         while view.read(100, &mut out) {}
         out
@@ -267,6 +268,48 @@ fn new_cluster_gets_another_position_and_the_time_of_its_clock() {
             let (mut view, mut bytes) = (Relabelled::new(old, last, now), Vec::new());
             while view.read(1, &mut bytes) {}
             assert_eq!(bytes, snapshot(last, unix, cluster));
+        }
+    }
+}
+
+/// Returns a machine at this cluster version with 100 keys, some of which have an owner or say what identifies their request.
+fn with_keys(cluster: u16) -> Machine<Tape> {
+    let mut machine = Machine::<Tape>::empty(StateKind::of_type());
+    machine.version = Version::new(cluster, 0);
+    for index in 1..=100u64 {
+        let key = Key::new(&index.to_le_bytes());
+        let key = if index.is_multiple_of(5) { key.matching(b"body") } else { key };
+        let Request::Once { session, seq, ack, .. } = key.request(Bytes::new()) else { unreachable!() };
+        let numbered = Numbered { session, owner: index.is_multiple_of(3).then_some(7), seq, ack };
+        machine.applied = LogId::new(1, index);
+        machine.once(numbered, b"pay", &mut Vec::new(), |_, _, out| out.extend(b"paid"));
+    }
+    Machine::restored(machine.into_restored())
+}
+
+#[test]
+fn keys_are_restored_from_the_form_of_each_cluster_version() {
+    let state = written(&with_keys(10), 1 << 20).len();
+    // Version 11 knows no key that says what identifies its request.
+    for (cluster, keys, bytes) in [(11, 80, 80 * 121), (12, 100, 100 * 61 + 33 * 16 + 20 * 4)] {
+        let machine = with_keys(cluster);
+        let whole = written(&machine, 1);
+        assert_eq!((machine.sessions.records(), whole.len() - state), (keys, bytes));
+        assert_same(&restore(&Vec::from_iter(whole.chunks(7))).unwrap(), &machine);
+    }
+}
+
+#[test]
+fn snapshot_with_damaged_keys_is_rejected_or_restored_without_panic() {
+    let whole = written(&with_keys(12), 1 << 20);
+    let mut too_old = whole.clone();
+    too_old[HEADER] = 11;
+    assert!(restore(&[&too_old]).is_err());
+    for at in TIMED_HEADER..TIMED_HEADER + 200 {
+        let mut bytes = whole.clone();
+        bytes[at] ^= 0x83;
+        if let Ok(mut machine) = restore(&[&bytes]) {
+            machine.sessions.expire(u64::MAX);
         }
     }
 }

@@ -9,6 +9,7 @@
 //! | `founding.rs` | the call that founds a cluster, the inquiry of a restored node, and plain connections |
 //! | `health.rs` | readiness, warnings, and whether a node can stop |
 //! | `hosts.rs` | no tests: a driver in memory, which leaves every method of its nodes to the test |
+//! | `keys.rs` | the limit on idempotency keys, and what identifies a keyed request |
 //! | `life.rs` | settings, the clock, visits, snapshots on request, and the end of a node |
 //! | `links.rs` | the bounds on links, and the attempts to open them |
 //! | `members.rs` | orders, leaving, and the alignment of states |
@@ -26,6 +27,7 @@ mod files;
 mod founding;
 mod health;
 mod hosts;
+mod keys;
 mod life;
 mod links;
 mod members;
