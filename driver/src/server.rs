@@ -39,7 +39,7 @@ use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
 use quorate::internal::address::names_loopback;
 use quorate_files::Files;
-use quorate_tls::internal::exposure::{explain_tmpfs, is_loopback};
+use quorate_tls::internal::exposure::{explain_fleeting, is_loopback};
 use quorate_tls::internal::port;
 
 /// The handles through which other threads call a running node and reload its TLS settings.
@@ -331,15 +331,22 @@ impl Checked {
             exposed.listen_client = address;
         }
         let is_exposed = !(is_loopback(exposed.listen_client) && is_loopback(exposed.listen_peer));
+        let tls = Loaded::new(exposed, settings.tls.clone(), settings.insecure)?;
         for directory in [&site.directory].into_iter().chain(&site.database) {
-            if is_exposed && !settings.may_lose_data && would_be_in_memory(directory) {
-                return Err(Usage::flag("data-dir", explain_tmpfs(directory, "--may-lose-data yes")));
+            if is_exposed
+                && !settings.may_lose_data
+                && let Some(home) = future_fleeting_home(directory)
+            {
+                return Err(Usage::flag(
+                    "data-dir",
+                    explain_fleeting(directory, home, "--may-lose-data yes"),
+                ));
             }
         }
         Ok(Self {
             sentinel,
             is_exposed,
-            tls: Loaded::new(exposed, settings.tls.clone(), settings.insecure)?,
+            tls,
             users: AclFile::read(settings.aclfile.as_deref(), commands)?,
             http: settings
                 .listen_http
@@ -350,10 +357,10 @@ impl Checked {
     }
 }
 
-/// Returns whether `directory`, which may not exist yet, is on a tmpfs.
-fn would_be_in_memory(directory: &Path) -> bool {
-    let Ok(directory) = std::path::absolute(directory) else { return false };
-    directory.ancestors().find(|it| it.exists()).is_some_and(quorate_files::internal::is_in_memory)
+/// Returns what `directory`, which may not exist yet, is on, unless that is a disk.
+fn future_fleeting_home(directory: &Path) -> Option<&'static str> {
+    let directory = std::path::absolute(directory).ok()?;
+    quorate_files::internal::fleeting_home(directory.ancestors().find(|it| it.exists())?)
 }
 
 impl Prepared {

@@ -10,7 +10,7 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use quorate_files::internal::system::{Directory, drop_from_cache, is_same_file};
+use quorate_files::internal::system::{Directory, Lock, drop_from_cache, is_same_file, try_lock};
 
 use crate::flags::Usage;
 use crate::shell::Failure;
@@ -83,19 +83,24 @@ impl Output {
         &mut self,
         verify: impl FnOnce(&mut dyn io::Read) -> io::Result<()>,
     ) -> Result<(), Failure> {
-        let Some(partial) = self.partial.clone() else { return Ok(()) };
+        if !self.is_file() {
+            return Ok(());
+        }
         self.attempt(|file| file.flush().and_then(|()| file.get_ref().sync_all()));
-        self.attempt(|_| {
-            let mut file = File::open(partial)?;
+        self.attempt(|file| {
+            // On Windows, the lock keeps any other handle from reading the file.
+            let file = file.get_mut();
+            file.rewind()?;
             // Drop the cached pages, so that the bytes come from the disk. A file system may ignore this advice.
             if let Some(len) = NonZeroU64::new(file.metadata()?.len()) {
-                drop_from_cache(&file, 0, len);
+                drop_from_cache(file, 0, len);
             }
-            verify(&mut file).map_err(|error| {
+            verify(file).map_err(|error| {
                 io::Error::other(format!(
                     "not saved, because reading it back has failed ({error}); check that disk"
                 ))
-            })
+            })?;
+            file.seek(io::SeekFrom::End(0)).map(drop)
         });
         self.check()
     }
@@ -154,8 +159,8 @@ fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
     let mut options = File::options();
     #[cfg(unix)]
     options.mode(0o600).custom_flags(libc::O_NOFOLLOW);
-    let file = options.write(true).create(true).truncate(false).open(&partial)?;
-    if file.try_lock().is_err() || !is_same_file(&file, partial.as_ref())? {
+    let file = options.read(true).write(true).create(true).truncate(false).open(&partial)?;
+    if !try_lock(&file, Lock::Exclusive)? || !is_same_file(&file, partial.as_ref())? {
         return Err(io::Error::other("another command is writing it"));
     }
     // Only the owner may read the file, because a backup contains all data and the password hashes.
@@ -177,7 +182,7 @@ fn file_that_changes_on_its_disk_fails_the_read_back_and_keeps_the_old_file() {
         false => Err(io::Error::other("damaged")),
     };
     assert!(output.read_back(is_new).is_ok());
-    fs::write(name.with_extension("partial"), "now").unwrap();
+    quorate_files::internal::system::write_all_at(output.file.get_ref(), b"now", 0).unwrap();
     assert!(output.read_back(is_new).is_err() && output.commit().is_err());
     assert_eq!(fs::read_to_string(&name).unwrap(), "old");
 }

@@ -4,13 +4,13 @@ pub use crate::advice::{advice, advise_subcommands};
 pub use crate::busy_poll::BusyPoll;
 pub use crate::layout::{DATABASE_FOLDER, LOG_FOLDER, has_log, log_folder};
 pub use crate::panics::{naming_entry, panic_message, run_task, without_entry};
-pub use crate::sys::{is_in_memory, max_open_files};
+pub use crate::sys::{fleeting_home, max_open_files};
 
 /// The calls that differ between operating systems.
 pub mod system {
     pub use crate::sys::{
-        Directory, Lock, NO_DESCRIPTORS, drop_from_cache, is_same_file, read_at, try_lock, unlock,
-        write_all_at,
+        Directory, DiskSpace, Lock, NO_DESCRIPTORS, disk_space, drop_from_cache, is_same_file, read_at,
+        try_lock, unlock, write_all_at,
     };
 }
 

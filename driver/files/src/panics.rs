@@ -16,8 +16,7 @@ pub fn without_entry(message: &str) -> &str {
 
 /// Extracts the message from the payload of a caught panic, such as a panic that `Lanes::collect` has resumed.
 pub fn panic_message(cause: &(dyn Any + Send)) -> String {
-    let formatted = || cause.downcast_ref::<String>().map(String::as_str);
-    cause.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("the panic has no message").into()
+    quorate_core::internal::panic_text(cause).unwrap_or("the panic has no message").into()
 }
 
 /// Runs `work` on `owner`. If that panics and `entry` then returns an index, the panic goes on with that index in its

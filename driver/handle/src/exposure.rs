@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::internal::address::names_loopback;
 use quorate_core::node;
-use quorate_tls::internal::exposure::{check_plain_text, explain_tmpfs, is_loopback};
+use quorate_tls::internal::exposure::{check_plain_text, explain_fleeting, is_loopback};
 use quorate_tls::internal::port::hidden_by_name;
 
 use crate::Storage;
@@ -139,7 +139,7 @@ fn risk_of(directory: &Path, is_on_windows: bool) -> Option<String> {
             directory.display()
         ));
     }
-    quorate_files::internal::is_in_memory(directory).then(|| explain_tmpfs(directory, WAIVER))
+    quorate_files::internal::fleeting_home(directory).map(|home| explain_fleeting(directory, home, WAIVER))
 }
 
 #[cfg(test)]

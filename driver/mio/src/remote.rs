@@ -18,7 +18,7 @@ use crate::{Access, AsyncClient, Client, ClientConfig, Handle, Interface, Tcp};
 ///
 /// # Errors
 ///
-/// * Other machines can reach the port, and it would take tokens in plain text or the node's files are on a tmpfs. See
+/// * Other machines can reach the port, and it would take tokens in plain text or the node's files are not on a disk. See
 ///   [`Config::insecure`](crate::Config::insecure).
 /// * The operating system refuses a thread or a descriptor.
 pub fn serve<S: TypedMachine>(

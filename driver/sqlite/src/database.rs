@@ -14,6 +14,7 @@ use quorate_core::Context;
 use quorate_core::internal::{CannotApply, Damaged, Internals, Lender, SharedDatabase};
 use quorate_core::replica::{Durable, Export, Import, StateError};
 use quorate_core::typed::{Database, OnDisk, Reader};
+use quorate_files::internal::system::disk_space;
 use rusqlite::OpenFlags;
 
 use crate::checksums::{Checksums, Part, restore_wal};
@@ -254,7 +255,7 @@ impl<A: App> Sqlite<A> {
         let folder = self.directory.join(TEMPORARY);
         let result = self.write(|writer| {
             let needed = 2 * vacuum::used_bytes(&writer.guarded.db)? + RESERVE;
-            match needed.checked_sub(fs4::available_space(&folder)?) {
+            match needed.checked_sub(disk_space(&folder)?.free) {
                 Some(missing) => Err(format!("free at least {missing} bytes").into()),
                 None => vacuum::run(&mut writer.guarded, &folder),
             }
@@ -481,7 +482,7 @@ impl<A: App> Durable for Sqlite<A> {
         shared.space.measure(&self.directory, || vacuum::free_bytes(&open.writer.guarded.db).ok());
         *lock(&open.readers.version) = (open.writer.level, open.writer.rules());
         // A directory that was deleted has no free space to tell.
-        open.bound_wal(|| fs4::available_space(&self.directory).or(Ok(u64::MAX / 2)))?;
+        open.bound_wal(|| Ok(disk_space(&self.directory).map_or(u64::MAX / 2, |it| it.free)))?;
         let mut warnings = lock(&self.shared.warnings);
         warnings.has_long_wal = open.has_long_wal();
         warnings.obstacle = None;

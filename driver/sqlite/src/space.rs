@@ -10,6 +10,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use quorate_files::internal::system::disk_space;
+
 /// The bytes that stay free for the logs, for the commands that are on their way, and for deletions. A small disk keeps a
 /// quarter of its size instead.
 const RESERVE: u64 = 256 << 20;
@@ -73,8 +75,8 @@ impl Allowance {
         let (halves, before) = (self.halves.load(Relaxed), self.written.fetch_add(len, Relaxed));
         if halves > 0
             && before / STRIDE != (before + len) / STRIDE
-            && let Ok(disk) = fs4::statvfs(&self.directory)
-            && disk.available_space() < growth() + LAST_RESERVE.min(disk.total_space() / 8) / 2 * halves
+            && let Ok(disk) = disk_space(&self.directory)
+            && disk.free < growth() + LAST_RESERVE.min(disk.total / 8) / 2 * halves
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -97,8 +99,8 @@ impl Space {
 
     /// Looks at the file system of `directory`. A directory that was deleted has nothing to tell.
     pub(crate) fn measure(&self, directory: &Path, reusable: impl FnOnce() -> Option<u64>) {
-        if let Ok(disk) = fs4::statvfs(directory) {
-            self.judge(disk.available_space(), disk.total_space(), reusable);
+        if let Ok(disk) = disk_space(directory) {
+            self.judge(disk.free, disk.total, reusable);
         }
     }
 

@@ -268,9 +268,7 @@ impl<'a> Transaction<'a> {
             self.doom.get_or_init(|| Error::of_panic("a closure has panicked while it was reading a row"));
         }
         let result = result.unwrap_or_else(|payload| {
-            let text =
-                payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
-            let error = Error::of_panic(text.unwrap_or_default());
+            let error = Error::of_panic(quorate_core::internal::panic_text(&*payload).unwrap_or_default());
             self.panic.set(Some(payload));
             Err(error.into())
         });

@@ -44,7 +44,7 @@ pub(super) fn page(probe: &Probe) -> String {
     let is_ready = probe.readiness(facts.as_ref()).iter().all(|check| check.is_ok);
     page.ready(is_ready);
     syncs.write_metrics(
-        rustix::fs::statvfs(&probe.directory).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
+        quorate_files::internal::system::disk_space(&probe.directory).ok().map(|it| it.free),
         &mut page,
     );
     if let Some(count) = process::open_files() {

@@ -90,7 +90,7 @@ pub struct Settings {
     /// Whether a node whose ports and peers are all on loopback founds a new cluster by itself. Any other node waits for
     /// `quorate init`. See [`Node::found`](node::Node::found).
     pub may_found: bool,
-    /// Whether the data directory may be on a tmpfs although other machines can reach the node.
+    /// Whether the data directory may be on a tmpfs or an overlay although other machines can reach the node.
     pub may_lose_data: bool,
     /// Whether a node whose directory is damaged, rolled back or empty asks the leader to replace it, instead of
     /// exiting. See [`Options::self_repair`](node::Options::self_repair).

@@ -91,7 +91,7 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "yes|no",
         |to, flag, value| set(&mut to.settings.may_lose_data, yes_or_no(flag, &value)),
         |of| switch(of.may_lose_data),
-        "yes: allow a data directory on a tmpfs although other machines can reach the node",
+        "yes: allow a data directory on a tmpfs or an overlay although other machines can reach the node",
     ),
     about(
         "listen-client",

@@ -174,6 +174,8 @@ class Pod(threading.Thread):
         mounts |= {it["mountPath"]: self.volumes[it["name"]] for it in container.get("volumeMounts", [])}
         mounts["/image"] = "bin"
         variables = {"PATH": "/image:/usr/bin"} | {it["name"]: it.get("value", "") for it in container["env"]}
+        # If this test runs in a container, its volumes are in that container's own layer.
+        variables["QUORATE_MAY_LOSE_DATA"] = "yes"
         for it in container.get("envFrom", []):
             variables |= self.secret(it["secretRef"]["name"])
         lines = [f"mkdir -p {self.root}{at}; mount --rbind {it} {self.root}{at}" for at, it in mounts.items()]

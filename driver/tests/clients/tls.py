@@ -65,7 +65,7 @@ def network(directory: str) -> None:
     inside, outside = (f"quorate-tls-{os.getpid()}-{side}" for side in "io")
     flags = [f"--{name}={file}" for name, file in certificates(directory, "10.0.0.1").items()]
     serve = ["ip", "netns", "exec", inside, BINARY, "serve", "--id=1", "--data-dir=d", "--tls-auth-clients=optional"]
-    serve += ["--cluster-name=tls"]
+    serve += ["--cluster-name=tls", "--may-lose-data=yes"]
     serve += ["--cluster=1=10.0.0.1:7201/10.0.0.1:7101", "--listen-client=0.0.0.0:7101", *flags]
     own = [f"--tls-cert-file={directory}/app.crt", f"--tls-key-file={directory}/app.key"]
 

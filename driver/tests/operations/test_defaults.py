@@ -18,7 +18,7 @@ class Exposed(Nodes):
     """Nodes whose ports for peers are on all addresses."""
 
     def __init__(self, count=3):
-        super().__init__(count, "--insecure")
+        super().__init__(count, "--insecure", "--may-lose-data=yes")
 
     def start(self, i, *more, **named):
         super().start(i, f"--listen-peer=0.0.0.0:{self.peer[i]}", *more, **named)

@@ -153,7 +153,8 @@ class Pods:
     def line(self, space, host, command):
         (self.directory / host).mkdir(exist_ok=True)
         script = f"mount --bind {self.directory}/hosts /etc/hosts; hostname {host}; "
-        script += f'PATH={Path(BINARY).parent}:$PATH exec "$@"'
+        # If this test runs in a container, the volumes are in that container's own layer.
+        script += f'QUORATE_MAY_LOSE_DATA=yes PATH={Path(BINARY).parent}:$PATH exec "$@"'
         words = [it.replace("/data/", f"/secrets/{host}/").replace("/secrets/", f"{self.directory}/") for it in command]
         return ["ip", "netns", "exec", space, "unshare", "--uts", "--mount", "sh", "-ec", script, "sh", *words]
 

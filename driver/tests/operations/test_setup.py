@@ -45,6 +45,8 @@ echo $$ > $WORLD/$1.pid; exec sleep 300
 }
 
 BEFORE = """
+# Each machine's /var is an overlay.
+export QUORATE_MAY_LOSE_DATA=yes
 export WORLD=$PWD PATH=$PWD/bin:/usr/local/bin:$PATH no_proxy='*'
 for n in 1 2 3; do echo 10.9.0.$n db$n; done > hosts; mount --bind hosts /etc/hosts
 ip link set lo up; ip link add wire address 02:00:00:00:00:09 up type bridge; ip addr add 10.9.0.9/24 dev wire

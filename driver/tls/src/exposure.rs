@@ -23,11 +23,11 @@ pub fn check_plain_text(address: SocketAddr, is_allowed: bool, who: &str, cure: 
     ))
 }
 
-/// Says why a node that other machines can reach refuses `directory`, which is in memory. `waiver` names the setting.
-pub fn explain_tmpfs(directory: &Path, waiver: &str) -> String {
+/// Says why a node that other machines can reach refuses `directory`, which is on `home`. `waiver` names the setting.
+pub fn explain_fleeting(directory: &Path, home: &str, waiver: &str) -> String {
     format!(
-        "{} is on a tmpfs, which a reboot empties, and other machines can reach this node: use a directory on a disk, or \
-         give {waiver} if acknowledged writes may be lost",
+        "{} is on {home}, and other machines can reach this node: use a directory on a disk or a volume, or give {waiver} \
+         if acknowledged writes may be lost",
         directory.display()
     )
 }

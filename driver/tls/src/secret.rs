@@ -30,6 +30,9 @@ use crate::wire::Tls;
 /// The least length of a secret, in bytes. Whoever sees a handshake can test guesses at leisure.
 const SHORTEST: usize = 32;
 
+/// The most trimmed bytes of a binary secret that count as random. Fewer than one in 10^14 random secrets has more.
+const BLANK_BY_CHANCE: usize = 8;
+
 /// Nodes of all releases must derive the same key, so this and the labels in `derive` never change.
 const SALT: &[u8] = b"quorate cluster secret 1";
 
@@ -51,11 +54,18 @@ pub fn for_secrets<'a>(secrets: impl IntoIterator<Item = &'a [u8]>) -> Result<Fo
 
 /// Returns the name and the key of `secret`. What an editor or `echo` puts around a secret is no part of it.
 fn derive(secret: &[u8]) -> Result<(DistinguishedName, Arc<CertifiedKey>), Unusable> {
+    let whole = secret;
     let secret = secret.strip_prefix("\u{feff}".as_bytes()).unwrap_or(secret).trim_ascii();
-    if secret.len() < SHORTEST {
+    // In a secret that is no text, a byte that looks like white space is as random as any other. It is still trimmed, because
+    // nodes of all releases must derive the same key.
+    let len = if str::from_utf8(whole).is_ok() {
+        secret.len()
+    } else {
+        whole.len().min(secret.len() + BLANK_BY_CHANCE)
+    };
+    if len < SHORTEST {
         return Err(Unusable(format!(
-            "a secret has {} bytes, and needs at least {SHORTEST} random ones; make one with 'openssl rand -base64 32'",
-            secret.len()
+            "a secret has {len} bytes, and needs at least {SHORTEST} random ones; make one with 'openssl rand -base64 32'"
         )));
     }
     let suite = aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");

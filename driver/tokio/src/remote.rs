@@ -32,7 +32,7 @@ const LONG_SLEEP: Micros = 3_600_000_000;
 ///
 /// # Errors
 ///
-/// Other machines can reach the port, and it would take tokens in plain text or the node's files are on a tmpfs. See
+/// Other machines can reach the port, and it would take tokens in plain text or the node's files are not on a disk. See
 /// [`Config::insecure`](crate::Config::insecure).
 ///
 /// # Panics

@@ -4,10 +4,11 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::{fmt, hint, mem};
+use core::{fmt, mem};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use subtle::ConstantTimeEq;
 
 use crate::clerk::CallError;
 use crate::replica::Supervisor;
@@ -61,7 +62,8 @@ impl<C, Q> Access<C, Q> {
         }
     }
 
-    /// Allows all commands and queries to the clients that show `secret`. An empty secret admits nobody.
+    /// Allows all commands and queries to the clients that show `secret`. White space around a secret does not count, and an
+    /// empty secret admits nobody.
     pub fn token(secret: impl Into<String>) -> Self {
         let secret = secret.into();
         Self::new(move |token| is_secret(token, &secret).then(String::new)).with_all_rights()
@@ -108,7 +110,7 @@ impl<C, Q> Access<C, Q> {
     /// Call this again to admit a second token. White space around a secret does not count, and an empty secret admits nobody.
     #[must_use]
     pub fn admin_token(mut self, secret: impl AsRef<str>) -> Self {
-        self.admin_tokens.push(secret.as_ref().trim_start_matches('\u{feff}').trim().into());
+        self.admin_tokens.push(secret.as_ref().into());
         Self { takes_tokens: true, ..self }
     }
 
@@ -120,12 +122,15 @@ impl<C, Q> Access<C, Q> {
     }
 }
 
-/// Compares in a time that depends only on the length of `token`.
+/// Returns a token without what an editor or `echo` puts around it.
+pub fn trim_token(token: &str) -> &str {
+    token.trim_start_matches('\u{feff}').trim()
+}
+
+/// Compares in a time that does not depend on where the two differ. Both may come from a file.
 fn is_secret(token: &str, secret: &str) -> bool {
-    let pairs = token.bytes().zip(secret.bytes().cycle());
-    let difference =
-        pairs.fold(token.len() ^ secret.len(), |sum, (a, b)| hint::black_box(sum | usize::from(a ^ b)));
-    difference == 0 && !secret.is_empty()
+    let (token, secret) = (trim_token(token), trim_token(secret));
+    !secret.is_empty() && bool::from(token.as_bytes().ct_eq(secret.as_bytes()))
 }
 
 /// An `Access` that takes bytes, so that a door is not compiled for each type of state.
@@ -244,4 +249,10 @@ impl Judge {
     pub(super) fn query(&self, user: &str, query: &[u8]) -> Result<(), CallError> {
         self.guarded(|rules| rules.query(user, query))
     }
+}
+
+#[test]
+fn white_space_around_a_token_counts_on_neither_side() {
+    assert!(is_secret("t", "\u{feff}t\r\n") && is_secret("t\n", "t\n") && is_secret("t\n", "t"));
+    assert!(!is_secret("tt", "t") && !is_secret("", "t") && !is_secret("\n", "\n"));
 }

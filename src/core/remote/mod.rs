@@ -35,7 +35,7 @@
 //! | `client/` | the other side: settings, connections and the choice of an address |
 //! | `fuzz.rs` | feeds both sides with any bytes |
 
-mod access;
+pub(crate) mod access;
 pub(crate) mod admin;
 mod client;
 pub(crate) mod door;

@@ -95,7 +95,7 @@ impl Doors {
         let token =
             match (arguments.flag("token-file"), variable("QUORATE_ADMIN_TOKEN")) {
                 (Some(file), _) => text::read(file.as_ref()).map_err(|why| Usage::flag("token-file", why))?,
-                (None, Some(token)) => token.to_string_lossy().trim_start_matches('\u{feff}').into(),
+                (None, Some(token)) => token.to_string_lossy().into(),
                 (None, None) => return Err(Usage(format!(
                     "{command} needs the administrator's token; set QUORATE_ADMIN_TOKEN, or give --token-file"
                 ))
@@ -115,7 +115,7 @@ impl Doors {
         Ok((
             Self {
                 addresses,
-                token: token.trim().into(),
+                token: quorate_core::internal::trim_token(&token).into(),
                 cluster,
                 own: own.clone(),
                 tls,

@@ -33,11 +33,19 @@ fn json_of(value: &Value) -> String {
         Value::Bool(truth) => truth.to_string(),
         Value::Text(text) => quoted(text),
         Value::Bytes(bytes) => quoted(&bytes.iter().map(|it| format!("{it:02x}")).collect::<String>()),
-        Value::Tag(_, inner) => json_of(inner),
+        Value::Tag(_, inner) => long_integer(value).unwrap_or_else(|| json_of(inner)),
         Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(json_of)).join(",")),
         Value::Map(members) => format!("{{{}}}", Vec::from_iter(members.iter().map(member)).join(",")),
         _ => "null".into(),
     }
+}
+
+/// Returns the digits of an integer beyond 64 bits, which CBOR writes as bytes with a tag.
+fn long_integer(value: &Value) -> Option<String> {
+    let Value::Tag(tag @ (2 | 3), inner) = value else { return None };
+    let bytes = inner.as_bytes().filter(|it| it.len() <= 16)?;
+    let number = bytes.iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte));
+    Some(if *tag == 2 { number.to_string() } else { format!("-{}", number.checked_add(1)?) })
 }
 
 /// The most characters to which a table pads a cell.
@@ -81,6 +89,8 @@ mod tests {
         let value =
             (BTreeMap::from([((1, 2), "a\n\"")]), f64::NAN, 0.5, Some(u64::MAX), Value::Bytes(vec![1, 255]));
         assert_eq!(json(&value), r#"[{"[1,2]":"a\u000a\""},null,0.5,18446744073709551615,"01ff"]"#);
+        let long = (i128::MAX, i128::MIN, u128::MAX);
+        assert_eq!(json(&long), format!("[{},{},{}]", long.0, long.1, long.2));
     }
 
     #[test]

@@ -48,11 +48,24 @@ pub fn open_direct(_: &Path) -> Option<File> {
     None
 }
 
-/// Returns whether `path` is on a file system in memory, which a reboot empties.
-pub fn is_in_memory(path: &Path) -> bool {
+/// Returns what `path` is on, if that file system does not keep its files as a disk does.
+pub fn fleeting_home(path: &Path) -> Option<&'static str> {
+    fleeting_kind(rustix::fs::statfs(path).ok()?.f_type as u32)
+}
+
+const fn fleeting_kind(magic: u32) -> Option<&'static str> {
     const TMPFS: u32 = 0x0102_1994;
     const RAMFS: u32 = 0x8584_58f6;
-    rustix::fs::statfs(path).is_ok_and(|it| matches!(it.f_type as u32, TMPFS | RAMFS))
+    const OVERLAY: u32 = 0x794c_7630;
+    const AUFS: u32 = 0x6175_6673;
+    match magic {
+        TMPFS | RAMFS => Some("a tmpfs, which a reboot empties"),
+        // An overlay hides what lies below it, and may be mounted to ignore fsync.
+        OVERLAY | AUFS => {
+            Some("an overlay, such as a container's own layer, which is deleted with the container")
+        }
+        _ => None,
+    }
 }
 
 /// Allocates a buffer that starts at a page boundary, as `O_DIRECT` requires.
@@ -69,4 +82,11 @@ pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {
 pub fn pulse() -> Option<u64> {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
     Some((time.tv_sec as u64) << 32 | time.tv_nsec as u64)
+}
+
+#[test]
+fn layer_of_a_container_is_no_disk() {
+    let (overlay, ext4) = (0x794c_7630, 0xef53);
+    assert!(fleeting_kind(overlay).is_some_and(|it| it.contains("container")));
+    assert_eq!(fleeting_kind(ext4), None);
 }

@@ -25,6 +25,13 @@ pub use unix::*;
 #[cfg(windows)]
 pub use windows::*;
 
+/// The size of a file system, and the part of it that this process may still use, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskSpace {
+    pub free: u64,
+    pub total: u64,
+}
+
 /// The kind of a lock on a file.
 #[derive(Debug, Clone, Copy)]
 pub enum Lock {

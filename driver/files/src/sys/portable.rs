@@ -23,8 +23,8 @@ pub fn open_direct(_: &Path) -> Option<File> {
 }
 
 /// Returns `false`, because only Linux is asked whether a file system is in memory.
-pub const fn is_in_memory(_: &Path) -> bool {
-    false
+pub const fn fleeting_home(_: &Path) -> Option<&'static str> {
+    None
 }
 
 pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {

@@ -61,7 +61,17 @@ impl Directory {
 
 /// Returns the free space of the file system that holds `file`, in bytes, or `None` if it cannot be determined.
 pub fn free_bytes(file: &File) -> Option<u64> {
-    rustix::fs::fstatvfs(file).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
+    rustix::fs::fstatvfs(file).ok().map(|it| space_in(&it).free)
+}
+
+/// Returns the space of the file system that holds `path`. This needs no file descriptor.
+pub fn disk_space(path: &Path) -> io::Result<super::DiskSpace> {
+    Ok(space_in(&rustix::fs::statvfs(path)?))
+}
+
+fn space_in(system: &rustix::fs::StatVfs) -> super::DiskSpace {
+    let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
+    super::DiskSpace { free: bytes(system.f_bavail), total: bytes(system.f_blocks) }
 }
 
 /// Returns options that create a file which only its owner may use.

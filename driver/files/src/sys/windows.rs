@@ -66,8 +66,12 @@ impl Directory {
     }
 
     pub fn free_bytes(&self) -> Option<u64> {
-        fs4::available_space(&self.0).ok()
+        disk_space(&self.0).ok().map(|it| it.free)
     }
+}
+
+pub fn disk_space(path: &Path) -> io::Result<super::DiskSpace> {
+    fs4::statvfs(path).map(|it| super::DiskSpace { free: it.available_space(), total: it.total_space() })
 }
 
 /// Only needed for files that stay open after their removal. See `CAN_UNLINK_OPEN_FILES`.

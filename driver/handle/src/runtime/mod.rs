@@ -50,7 +50,7 @@ use crate::remote::{ClientHost, DoorHost};
 /// # Errors
 ///
 /// * A setting is invalid, the directory cannot be opened, or the operating system refuses a thread.
-/// * Other machines can reach the port, and the node has no credential or its files are on a tmpfs. See [`Config`].
+/// * Other machines can reach the port, and the node has no credential or its files are not on a disk. See [`Config`].
 pub fn start<M: Model, S: Read + Write>(
     config: Config,
     directory: impl AsRef<Path>,
@@ -113,7 +113,7 @@ fn start_node<M: StateMachine, S: Read + Write>(
 ///
 /// # Errors
 ///
-/// Other machines can reach the port, and it would take tokens in plain text or the node's files are on a tmpfs. See
+/// Other machines can reach the port, and it would take tokens in plain text or the node's files are not on a disk. See
 /// [`Config::insecure`].
 pub fn serve<M: TypedMachine, S: Read + Write>(
     node: &Handle<M>,

@@ -68,6 +68,13 @@ fn short_secret_is_refused_and_not_shown() {
     assert!(why.contains("has 31 bytes") && !why.contains("abcdef"), "{why}");
 }
 
+#[test]
+fn binary_secret_may_begin_and_end_like_white_space() {
+    assert!(derive(&[&b"\n"[..], &[0xc9; 29], b"\x0c "].concat()).is_ok());
+    assert!(derive(&[0xc9; 31]).is_err());
+    assert!(derive(&[&[0xc9; 4][..], &[b' '; 28]].concat()).is_err());
+}
+
 /// The expected bytes are from OpenSSL's HKDF and Ed25519.
 #[test]
 fn derivation_never_changes() {

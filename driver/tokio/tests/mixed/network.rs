@@ -14,6 +14,8 @@ use super::Numbers;
 const TOKEN: &str = "the token of the shop";
 
 pub fn configure(mut config: Config) -> Config {
+    // The test may run in a container, whose own layer is no disk.
+    config = config.may_lose_data();
     if let Ok(secret) = var("SECRET") {
         config = config.secret(secret);
     }

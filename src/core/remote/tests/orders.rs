@@ -53,7 +53,7 @@ fn no_access_lets_a_client_give_an_order() {
 
 #[test]
 fn administrator_is_served_before_the_founding_and_without_a_leader() {
-    let mut rig = Rig::new(Access::token("t").admin_token("\u{feff}ops\r\n"));
+    let mut rig = Rig::new(Access::token("t\n").admin_token("\u{feff}ops\r\n"));
     rig.standing = Standing::default();
     let (link, mut conversation) = greet(&mut rig, "", "ops").unwrap();
     for (order, result) in [(Order::Found, Ok(number(1))), (Order::Upgrade, Err(OrderError::not_done("why")))]

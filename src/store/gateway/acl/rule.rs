@@ -41,7 +41,7 @@ impl Hash {
 
     /// Compares two hashes in constant time, to prevent timing attacks.
     pub(super) fn is(&self, other: &Self) -> bool {
-        self.0.iter().zip(other.0).fold(0, |differs, (a, b)| core::hint::black_box(differs | (a ^ b))) == 0
+        subtle::ConstantTimeEq::ct_eq(&self.0[..], &other.0[..]).into()
     }
 
     pub(super) fn hex(&self) -> String {
