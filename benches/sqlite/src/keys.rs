@@ -119,7 +119,7 @@ where
 
     // The timeout of a call is added to the lifetime of its key.
     tokio::time::sleep(lifetime + Duration::from_secs(11)).await;
-    phase("expiry", 0..keys / 32, plain(node.clone())).await?;
+    phase("expiry", 0..keys / 7, plain(node.clone())).await?;
     show(&node).await?;
     Ok(node.shutdown().await?)
 }
