@@ -21,6 +21,8 @@ use quorate_tokio::{CallError, Config, Handle, Keyed, Node, StartError, StateMac
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
+type KeyAndLifetime = ([u8; 8], Duration);
+
 const CALLERS: u64 = 256;
 
 #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
@@ -84,7 +86,7 @@ where
 async fn measure<S: StateMachine, F>(
     (keys, lifetime): (u64, Duration),
     start: impl AsyncFn(Config, &Path) -> std::result::Result<Handle<S>, StartError>,
-    call: fn(Handle<S>, Option<([u8; 8], Duration)>) -> F,
+    call: fn(Handle<S>, Option<KeyAndLifetime>) -> F,
 ) -> Result<()>
 where
     F: Future<Output = std::result::Result<(), CallError>> + Send + 'static,
@@ -132,10 +134,7 @@ async fn show<S: StateMachine>(node: &Handle<S>) -> Result<()> {
     Ok(())
 }
 
-async fn call_model(
-    node: Node<Counter>,
-    key: Option<([u8; 8], Duration)>,
-) -> std::result::Result<(), CallError> {
+async fn call_model(node: Node<Counter>, key: Option<KeyAndLifetime>) -> std::result::Result<(), CallError> {
     match key {
         Some((key, lifetime)) => Keyed::new(&node, key).kept_for(lifetime).add().await.map(drop),
         None => node.add().await.map(drop),
@@ -144,7 +143,7 @@ async fn call_model(
 
 async fn call_database(
     node: Handle<State<Database>>,
-    key: Option<([u8; 8], Duration)>,
+    key: Option<KeyAndLifetime>,
 ) -> std::result::Result<(), CallError> {
     match key {
         Some((key, lifetime)) => Keyed::new(&node, key).kept_for(lifetime).add_nothing().await.map(drop),

@@ -50,7 +50,7 @@ pub(super) fn catch(referee: &Rc<Referee>, run: impl FnOnce()) -> Result<(), Pan
     let result = panic::catch_unwind(AssertUnwindSafe(run));
     REFEREE.set(outer);
     result.map_err(|payload| {
-        let text = crate::internal::panic_text(&*payload);
+        let text = crate::panic_text::panic_text(&*payload);
         Panic { message: text.unwrap_or("a panic without a message").into(), location: LOCATION.take() }
     })
 }
