@@ -2,7 +2,6 @@
 
 use super::apply::Machine;
 use super::session::{KeyBudget, KeyUsage};
-use super::unix_time::LEAST_ERROR;
 use super::{Catalog, Config, Context, Replica, ReplicaView, StateMachine, StateSize, Usage};
 use crate::raft::{self, LogId, Raft, Version};
 
@@ -119,7 +118,7 @@ impl<S: StateMachine> Replica<S> {
         let Machine { unix, stamp, .. } = self.machine;
         // The error also shrinks in a quiet cluster, which has no entries that show it.
         let log_ms = wall.saturating_sub_signed(unix.offset).max(stamp.unix_ms);
-        Some(unix.error(log_ms)).filter(|it| *it >= LEAST_ERROR && !self.kind().log_time)
+        unix.lasting_error(log_ms).filter(|_| !self.kind().log_time)
     }
 
     /// Returns the number of open sessions and the number of requests in progress, in that order.

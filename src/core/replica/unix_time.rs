@@ -13,7 +13,11 @@ use crate::raft::Version;
 use crate::time::Millis;
 
 /// The least number of milliseconds by which the time must be ahead of the clocks to need an alignment.
-pub(crate) const LEAST_ERROR: Millis = 5_000;
+const LEAST_ERROR: Millis = 5_000;
+
+/// The time without a correction after which the clocks count as settled, and the error that health names even before that.
+const SETTLING: Millis = 5_000;
+const GROSS_ERROR: Millis = 86_400_000;
 
 /// The amendment of the catalog that aligns the time. It names the record `time`, expects it to be absent, and leaves it so.
 pub(crate) const ALIGNMENT: &[u8] = b"\x04\0\0\0time\0\0\0\0\0\0\0\0";
@@ -60,8 +64,15 @@ impl UnixTime {
     }
 
     /// Returns the milliseconds by which the time is ahead of the clocks at the log time `log_ms`.
-    pub(super) fn error(&self, log_ms: Millis) -> Millis {
+    fn error(&self, log_ms: Millis) -> Millis {
         self.at(log_ms).saturating_sub(log_ms.saturating_add_signed(self.offset))
+    }
+
+    /// Returns the error if an operator should end it. An alignment is in vain while the clocks keep falling behind, as they do in
+    /// a test whose runtime skips its sleeps.
+    pub(super) fn lasting_error(&self, log_ms: Millis) -> Option<Millis> {
+        let least = if log_ms.saturating_sub(self.since) >= SETTLING { LEAST_ERROR } else { GROSS_ERROR };
+        Some(self.error(log_ms)).filter(|it| *it >= least)
     }
 
     /// Sets the time back to that of the clocks, from the log time `log_ms` on.
@@ -109,6 +120,15 @@ mod tests {
         unix.raise(1_004_000, Version::new(12, 1));
         let errors = [0, 20_000, 160_000].map(|ms| unix.error(1_004_000 + ms));
         assert_eq!((unix.at(1_004_000), errors), (1_002_000, [8_000, 7_000, 0]));
+    }
+
+    #[test]
+    fn error_is_named_once_the_clocks_have_settled_or_if_it_is_gross() {
+        let mut unix = UnixTime::default();
+        unix.correct(100_000_000, -60_000);
+        assert_eq!([4_999, 5_000].map(|ms| unix.lasting_error(100_000_000 + ms)), [None, Some(57_500)]);
+        unix.correct(100_000_000, -90_000_000);
+        assert_eq!(unix.lasting_error(100_000_000), Some(90_000_000));
     }
 
     #[test]

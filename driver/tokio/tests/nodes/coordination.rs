@@ -1,12 +1,13 @@
 //! Watches and followers at a node, keyed calls, and work at the leader.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_tokio::{
-    CallError, Config, Context, Cursor, Feed, FollowError, Follower, Keyed, Node, NodeId, Page, SessionError,
-    Term, Typed, WatchError, Watching, calls, memory, spawn, while_leading,
+    CallError, Config, Context, Cursor, Feed, Files, FollowError, Follower, Keyed, Node, NodeId, Page,
+    SessionError, Term, Typed, WatchError, Watching, calls, memory, restore, spawn, while_leading,
 };
 use serde::{Deserialize, Serialize};
 
@@ -247,4 +248,45 @@ fn blocking_work_follows_a_feed_until_its_node_stops() {
         node.shutdown().unwrap();
         assert_eq!((results, received), ([Ok(1), Ok(1), Ok(2)], [Ok(1), Ok(3)]));
     });
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Calendar(u64);
+
+#[calls]
+impl Calendar {
+    fn today(&mut self, context: Context) -> u64 {
+        self.0 = context.unix_ms / 86_400_000;
+        self.0
+    }
+}
+
+#[tokio::test]
+async fn order_or_restore_ends_the_time_of_a_clock_that_was_a_year_ahead() {
+    static DAYS_AHEAD: AtomicU64 = AtomicU64::new(0);
+    let start = |directory: &Path| -> Node<Calendar> {
+        let mut config = Config::cluster("calendar", 1, [(1, "1")]);
+        config.wall_clock = || SystemTime::now() + Duration::from_secs(DAYS_AHEAD.load(Relaxed) * 86_400);
+        spawn(config, Files::open(directory).unwrap(), memory::Network::default().bind("1")).unwrap()
+    };
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (node, pause) = (start(old.path()), || tokio::time::sleep(Duration::from_millis(50)));
+    // The test may run across midnight.
+    let tomorrow = node.today().await.unwrap() + 1;
+    DAYS_AHEAD.store(365, Relaxed);
+    while node.today().await.unwrap() <= tomorrow {
+        pause().await;
+    }
+    DAYS_AHEAD.store(0, Relaxed);
+    while !node.health().await.unwrap().to_string().contains("365 days ahead") {
+        pause().await;
+    }
+    let backup = std::io::Cursor::new(node.backup(Vec::new()).await.unwrap());
+    restore(backup, &Files::open(new.path()).unwrap(), 1, "1").unwrap();
+    node.align_time().await.unwrap();
+    for node in [node, start(new.path())] {
+        assert!(node.today().await.unwrap() <= tomorrow);
+        assert!(!node.health().await.unwrap().to_string().contains("ahead"));
+        node.shutdown().await.unwrap();
+    }
 }
