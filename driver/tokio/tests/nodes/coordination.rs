@@ -124,7 +124,8 @@ async fn keyed_call_runs_once_at_all_nodes_until_its_key_expires() {
     lead(&nodes, 2).await;
     assert_eq!(keyed(2).write(NumbersCommand::Push { number: 1 }).await, Ok(NumbersReply::Push(first)));
     assert_eq!(keyed(1).push(2).await, Err(CallError::Session(SessionError::KeyReused)));
-    tokio::time::sleep(Duration::from_secs(31)).await;
+    // The key is kept for its lifetime and the call timeout.
+    tokio::time::sleep(Duration::from_secs(41)).await;
     assert_eq!(keyed(1).push(2).await.map(Cursor::count), Ok(2));
 
     let marked = 0xfffe << 32 | 30;
