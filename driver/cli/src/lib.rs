@@ -1,7 +1,7 @@
 //! A command line with which operators work on a program's cluster from outside its processes.
 //!
 //! One line gives a program the subcommands `init`, `status`, `health`, `member`, `transfer`, `upgrade`, `align`,
-//! `align-time`, `backup`, `log`, `verify`, `restore` and `recover`. A program on SQLite also gets `sql` and `import`.
+//! `align-time`, `skip`, `backup`, `log`, `verify`, `restore` and `recover`. A program on SQLite also gets `sql` and `import`.
 //!
 //! ```no_run
 //! # #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]

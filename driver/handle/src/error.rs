@@ -54,8 +54,8 @@ pub enum Failure {
     /// The node has halted, for example because its disk failed or it was removed from the cluster. The fault's
     /// message tells the operator what to do.
     Halted(Fault),
-    /// The state machine or the node has panicked. Contains the panic message, followed by the index of the log entry
-    /// if `apply` or `expire` has panicked.
+    /// The node has panicked, or the state has done so outside an entry, as while it was saved. Contains the panic message.
+    /// A hand-written `StateMachine` also ends by a panic in `apply` or `expire`, and the entry's index then follows.
     Panicked(String),
     /// The tokio runtime was shut down while the node was running, or a runtime of your own has dropped the node's host.
     Cancelled,

@@ -146,6 +146,8 @@ pub enum CallError {
     UnreadableCommand(String),
     /// Not all nodes have taken the leader's state. The call can be repeated. Holds what was done, and the reason.
     NotAligned(String),
+    /// The command that an operator wanted to skip was not skipped. Holds the reason.
+    NotSkipped(String),
     /// A remote client's call did not run: the node's [`Access`](crate::remote::Access) does not know the token, or does not
     /// allow the call. Holds the reason.
     Denied(String),
@@ -172,6 +174,7 @@ impl CallError {
             | Self::NotFounded(_)
             | Self::UnreadableCommand(_)
             | Self::NotAligned(_)
+            | Self::NotSkipped(_)
             | Self::Denied(_)
             | Self::Unreachable(_)
             | Self::OtherCluster(_)
@@ -207,6 +210,7 @@ impl CallError {
             | Self::NotMigrated(_)
             | Self::NotSaved(_)
             | Self::NotAligned(_)
+            | Self::NotSkipped(_)
             | Self::UnreadableCommand(_)
             | Self::Unreachable(_) => true,
             Self::Encoding(_)
@@ -245,7 +249,7 @@ impl fmt::Display for CallError {
                  nodes, let them run and catch up, then repeat the upgrade"
             ),
             Self::NotAligned(why) => write!(f, "{why}, then align the states again"),
-            Self::Denied(why) | Self::OtherCluster(why) => write!(f, "not done: {why}"),
+            Self::Denied(why) | Self::OtherCluster(why) | Self::NotSkipped(why) => write!(f, "not done: {why}"),
             Self::Unreachable(why) => write!(f, "not done: no node can be reached: {why}"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {

@@ -142,6 +142,7 @@ impl<T> Clerk<T> {
             | Refused::Raise(_)
             | Refused::NotRaised
             | Refused::Split
+            | Refused::EntryPanics
             | Refused::TooManyBlocked => false,
         }
     }

@@ -281,6 +281,8 @@ pub(crate) const fn refused_code(refused: Refused) -> u64 {
         Refused::TooManyBlocked => 9,
         // This occurs from cluster version 11 on.
         Refused::Split => 10,
+        // This occurs from cluster version 12 on.
+        Refused::EntryPanics => 11,
         // Unreachable in practice: `Answered::pack` encodes these three refusals as kind 7.
         Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_) => u64::MAX,
     }
@@ -299,6 +301,7 @@ pub(crate) const fn refused(code: u64) -> Option<Refused> {
         8 => Refused::NotRaised,
         9 => Refused::TooManyBlocked,
         10 => Refused::Split,
+        11 => Refused::EntryPanics,
         _ => return None,
     })
 }

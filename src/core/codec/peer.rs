@@ -351,6 +351,11 @@ fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Packed) -> Frame 
         Message::Asleep { term, round, wall } => header(kind::ASLEEP, &(term, round, wall)),
         Message::Takeover { term } => header(kind::TAKEOVER, &(term,)),
         Message::Retiring { term } => header(kind::RETIRING, &(term,)),
+        Message::Inquiry { term, about } => header(kind::INQUIRY, &(term, about)),
+        Message::InquiryReply { term, cleared, commit } => {
+            header(kind::INQUIRY_REPLY, &(term, cleared, commit))
+        }
+        Message::SnapshotRequest { term, index } => header(kind::SNAPSHOT_REQUEST, &(term, index)),
         Message::TimeoutNow { term } => numbers(kind::TIMEOUT_NOW, [*term]),
         Message::ReadIndex { term, query } => numbers(kind::READ_INDEX, [*term, query.life, query.number]),
         Message::ReadIndexReply { term, query, index } => {
@@ -492,6 +497,9 @@ mod tests {
             Message::Vote { term: 3, last, transfer: true },
             Message::TimeoutNow { term: 3 },
             Message::Retiring { term: 3 },
+            Message::Inquiry { term: 3, about: 2 },
+            Message::InquiryReply { term: 3, cleared: 2, commit: 9 },
+            Message::SnapshotRequest { term: 3, index: 9 },
             Message::ReadIndex { term: 3, query: QueryId { life: 4, number: 5 } },
             Message::ReadIndexReply { term: 3, query: QueryId { life: 4, number: 5 }, index: 9 },
             Message::VoteReply { term: 3, granted: false, wall: 1_700_000_000_000 },

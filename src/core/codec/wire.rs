@@ -69,6 +69,9 @@ pub(super) mod kind {
     pub(in crate::codec) const LETTER: u8 = 43;
     pub(in crate::codec) const RETIRING: u8 = 44;
     pub(in crate::codec) const CAN_READ: u8 = 45;
+    pub(in crate::codec) const INQUIRY: u8 = 46;
+    pub(in crate::codec) const INQUIRY_REPLY: u8 = 47;
+    pub(in crate::codec) const SNAPSHOT_REQUEST: u8 = 48;
 }
 
 /// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
@@ -155,6 +158,9 @@ pub(super) enum Wire {
     Asleep((u64, u64, u64)),
     Takeover((u64,)),
     Retiring((u64,)),
+    Inquiry((u64, u64)),
+    InquiryReply((u64, u64, u64)),
+    SnapshotRequest((u64, u64)),
     SnapshotChunk((u64, SnapshotMeta, u64, u64)),
     SnapshotReply((u64, (u64, u64, u64), u8, u64)),
 }
@@ -297,6 +303,9 @@ impl Wire {
             Self::Asleep((term, round, wall)) => Message::Asleep { term, round, wall },
             Self::Takeover((term,)) => Message::Takeover { term },
             Self::Retiring((term,)) => Message::Retiring { term },
+            Self::Inquiry((term, about)) => Message::Inquiry { term, about },
+            Self::InquiryReply((term, cleared, commit)) => Message::InquiryReply { term, cleared, commit },
+            Self::SnapshotRequest((term, index)) => Message::SnapshotRequest { term, index },
             Self::TimeoutNow((term,)) => Message::TimeoutNow { term },
             Self::ReadIndex((term, life, number)) => {
                 Message::ReadIndex { term, query: QueryId { life, number } }
@@ -396,6 +405,9 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::ASLEEP => Wire::Asleep(next(&mut seq)?),
             kind::TAKEOVER => Wire::Takeover(next(&mut seq)?),
             kind::RETIRING => Wire::Retiring(next(&mut seq)?),
+            kind::INQUIRY => Wire::Inquiry(next(&mut seq)?),
+            kind::INQUIRY_REPLY => Wire::InquiryReply(next(&mut seq)?),
+            kind::SNAPSHOT_REQUEST => Wire::SnapshotRequest(next(&mut seq)?),
             kind::SNAPSHOT_CHUNK => Wire::SnapshotChunk(next(&mut seq)?),
             kind::SNAPSHOT_REPLY => Wire::SnapshotReply(next(&mut seq)?),
             _ => return Ok(Envelope(Err(FrameError::Malformed("a message has an unknown kind")))),

@@ -80,7 +80,7 @@ expose! {
 
     impl RaftMethods for Raft {
         fn configurations(self: &Self, index: LogIndex) -> impl DoubleEndedIterator<Item = &Configuration>;
-        fn fail_trial(self: &mut Self, index: LogIndex, void: Bytes) -> bool;
+        fn fail_entry(self: &mut Self, index: LogIndex, void: Option<Bytes>);
         fn hold_trials(self: &mut Self);
         fn is_on_trial(self: &Self, index: LogIndex) -> bool;
         fn is_sticky(self: &Self) -> bool;

@@ -43,7 +43,7 @@ const NODE: &[MetricSpec<Status>] = &[
     ("quorate_scrubs_total", "Scrubs that have ended.", |it| it.counters.scrubs),
     ("quorate_disagreements_total", "Comparisons in which the state of another node differed from this node's.",
         |it| it.counters.disagreements),
-    ("quorate_commands_panicked_total", "Commands that panicked at this node, and were taken back.", |it| it.counters.panics),
+    ("quorate_commands_panicked_total", "Times that an entry has panicked at this node.", |it| it.counters.panics),
     ("quorate_damaged_files_total", "Files that this node found damaged while it ran.", |it| it.counters.damaged_files),
     ("quorate_repairs_total", "Times that this node asked to be replaced, because its disk had lost data.", |it| it.counters.repairs),
     ("quorate_requests_forwarded_total", "Requests that this node forwarded to the leader.", |it| it.counters.forwarded),

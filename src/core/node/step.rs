@@ -396,6 +396,11 @@ impl<S: StateMachine> Node<S> {
     /// timestamps of its position.
     fn send_to_peer(&mut self, to: NodeId, message: Message) {
         let Some(route) = self.network.links.route_to(to) else { return };
+        if message.is_about_panic()
+            && !self.network.links.incarnation(to).is_some_and(|it| it.announcement.can_do.explains_panics())
+        {
+            return;
+        }
         if let Message::Append { term, previous, .. } = message
             && route.stamped_term != Some(term)
         {

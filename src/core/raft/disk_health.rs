@@ -34,6 +34,8 @@ pub enum DiskTrouble {
     StateDoubted,
     /// A command has panicked, and the node is loading its state again.
     StateLost,
+    /// An entry has panicked at this node, and has not been taken back.
+    EntryPanics,
     /// The process is at its memory limit, and other voters have more memory.
     LacksMemory,
     /// The database is short of disk space, and another voter is not.
@@ -64,6 +66,7 @@ impl core::fmt::Display for DiskTrouble {
             Self::DatabaseDamaged => "the database of this node is damaged",
             Self::StateDoubted => "the state of this node may be wrong",
             Self::StateLost => "this node loads its state again",
+            Self::EntryPanics => "the next entry has panicked at this node",
             Self::LacksMemory => "this node is at its limit of memory",
             Self::LacksSpace => "the database of this node is short of disk space",
             Self::DatabaseWaits => "the database of this node cannot apply the next entry",
@@ -175,6 +178,7 @@ impl Raft {
             | DiskTrouble::DatabaseDamaged
             | DiskTrouble::StateDoubted
             | DiskTrouble::StateLost
+            | DiskTrouble::EntryPanics
             | DiskTrouble::LacksMemory
             | DiskTrouble::LacksSpace
             | DiskTrouble::DatabaseWaits

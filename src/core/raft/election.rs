@@ -265,8 +265,11 @@ impl Raft {
         let Some(votes) = self.take_campaign() else { return };
         let void = self.cut_failed_entry();
         let (me, now, last) = (self.config.id, self.now, self.log.last());
-        let mut passed = last.index + 1 + u64::from(void.is_some());
-        planted!("inherited-entry-is-on-trial" => passed = self.commit);
+        // The entries before a void have passed, and the void needs no state.
+        let exempt = self.last_exempt() + u64::from(void.is_some());
+        if self.trials.are_on {
+            self.trials.led.push(self.hard.term);
+        }
         let peer = |id: NodeId| {
             let mut peer = Progress::new(last.index + 1, now.mono);
             peer.clock = votes.clocks.get(&id).copied();
@@ -296,7 +299,8 @@ impl Raft {
             round_trip: 0,
             first: last.index + 1,
             agreed: 0,
-            passed,
+            exempt,
+            snapshot_requests: Default::default(),
             settled: None,
             handover: None,
             lease: Lease::default(),
@@ -322,7 +326,6 @@ impl Raft {
             self.adopt(HardState { term, vote: None });
         }
         self.leader = leader;
-        self.commit_to(self.agreed());
         if let State::Leader(mut lead) = mem::replace(&mut self.state, State::Follower) {
             for read in lead.reads.drain() {
                 let mut answer = Action::ReadAborted { read, reason: Refusal::NotLeader(leader) };

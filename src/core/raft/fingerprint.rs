@@ -71,6 +71,7 @@ impl Raft {
             commit,
             applied,
             trials,
+            requested,
             life,
             was_member,
             is_dismissed,
@@ -111,7 +112,7 @@ impl Raft {
             (last, bytes, self.age(*since, patience)).hash(hasher);
         }
         (is_full, stored).hash(hasher);
-        trials.hash(hasher);
+        (trials, requested).hash(hasher);
         (leader.map(names), now.mono < *sticky_until, *mode == super::Mode::Halted, was_member, is_dismissed)
             .hash(hasher);
         let Queries { waiting, last, asked_at } = queries;
@@ -189,7 +190,8 @@ impl Raft {
                     reads,
                     first,
                     agreed,
-                    passed,
+                    exempt,
+                    snapshot_requests,
                     settled,
                     handover,
                     lease: Lease { departed, granted, until, revoked },
@@ -202,7 +204,10 @@ impl Raft {
                     .hash(hasher);
                 widen_at.map(left).hash(hasher);
                 if self.trials.are_on {
-                    (agreed, passed).hash(hasher);
+                    let mut requests =
+                        Vec::from_iter(snapshot_requests.0.iter().map(|it| (names(it.0), it.1)));
+                    requests.sort_unstable();
+                    (agreed, exempt, requests).hash(hasher);
                 }
                 if self.is_thrifty {
                     let Thrift { last, is_committed, majority, until, held, leaves_at, rests_until } = thrift;

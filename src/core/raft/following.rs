@@ -181,7 +181,8 @@ impl Raft {
     /// configurations and clock offsets of the removed entries. Returns a fault if that index is committed,
     /// because committed entries must never be removed (trap 11).
     fn cut(&mut self, leader: NodeId, theirs: LogId) -> Result<(), Fault> {
-        let mut is_committed = theirs.index <= self.commit;
+        // An entry that is still on trial here may pass yet. Only an operator's order can have cut it.
+        let mut is_committed = theirs.index <= self.commit.max(self.applied);
         planted!("committed-conflict-is-cut" => is_committed = false);
         if is_committed {
             return Err(self.conflict(leader, theirs));
@@ -191,6 +192,7 @@ impl Raft {
     }
 
     pub(super) fn truncate(&mut self, from: LogIndex) {
+        self.forget_failure(from);
         self.log.truncate(from);
         self.membership.truncate(from);
         self.offsets.truncate(from);

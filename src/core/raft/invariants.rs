@@ -13,7 +13,10 @@ impl Raft {
         let checks = [
             (base.index <= self.applied, "the log was compacted past what is applied"),
             (snapshot <= self.applied, "the snapshot is past what is applied"),
-            (self.applied <= self.agreed(), "an entry was applied before it was committed"),
+            (
+                self.applied <= self.commit || self.trials.are_on,
+                "an entry was applied before it was committed",
+            ),
             (self.commit <= last.index, "the commit index is past the log"),
             (last.term <= self.hard.term, "the log is of a later term than this node"),
             (self.writes.persisted() <= last.index, "more is on disk than in the log"),

@@ -245,6 +245,31 @@ pub enum Message {
         /// The sender's term.
         term: Term,
     },
+    /// Asks whether an earlier leader has run a command that has panicked at the sender. Only the leader of an embedded
+    /// node sends this message.
+    Inquiry {
+        /// The leader's term.
+        term: Term,
+        /// The term of that earlier leader.
+        about: Term,
+    },
+    /// The answer to an [`Inquiry`](Self::Inquiry).
+    InquiryReply {
+        /// The sender's term.
+        term: Term,
+        /// The term in question, if the sender has led it and runs no uncommitted entry any more. Otherwise 0.
+        cleared: Term,
+        /// The sender's commit index.
+        commit: LogIndex,
+    },
+    /// Asks the leader for a snapshot, because a committed command has panicked at the sender. Only an embedded node sends
+    /// this message.
+    SnapshotRequest {
+        /// The sender's term.
+        term: Term,
+        /// The index that the snapshot must reach.
+        index: LogIndex,
+    },
 }
 
 /// A receiver's progress with one snapshot.
@@ -286,12 +311,20 @@ impl Message {
             | Self::Asleep { term, .. }
             | Self::Takeover { term }
             | Self::Retiring { term }
+            | Self::Inquiry { term, .. }
+            | Self::InquiryReply { term, .. }
+            | Self::SnapshotRequest { term, .. }
             | Self::SnapshotReply { term, .. } => *term,
         }
     }
 }
 
 impl Message {
+    /// Returns whether only nodes that support cluster version 12 can read this message. Raft takes it for lost otherwise.
+    pub(crate) const fn is_about_panic(&self) -> bool {
+        matches!(self, Self::Inquiry { .. } | Self::InquiryReply { .. } | Self::SnapshotRequest { .. })
+    }
+
     /// Returns whether this message is a reply. A reply must be accepted only from a member whose disk id
     /// matches the configuration.
     pub(crate) fn is_reply(&self) -> bool {
@@ -306,6 +339,9 @@ impl Message {
             | Self::ReadIndexReply { .. }
             | Self::TimedReadIndexReply { .. }
             | Self::Asleep { .. }
+            | Self::InquiryReply { .. }
+            // The request must not overtake the reply to a heartbeat, which it follows.
+            | Self::SnapshotRequest { .. }
             | Self::SnapshotReply { .. } => true,
             Self::PreVote { .. }
             | Self::Vote { .. }
@@ -318,6 +354,7 @@ impl Message {
             | Self::Sleep { .. }
             | Self::Takeover { .. }
             | Self::Retiring { .. }
+            | Self::Inquiry { .. }
             | Self::SnapshotChunk { .. } => false,
         }
     }

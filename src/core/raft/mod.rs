@@ -112,6 +112,8 @@
 //! | `sleep/` | lets an idle group stop its heartbeats and timers |
 //! | `thrift.rs` | sends sequential writes to the fastest majority first |
 //! | `trial.rs` | lets a leader take back a command that it cannot run |
+//! | `inquiry.rs` | finds out whether an earlier leader has run that command |
+//! | `snapshot_requests.rs` | gives a snapshot to a follower that cannot run a committed command |
 //!
 //! | checks | contents |
 //! | --- | --- |
@@ -135,6 +137,7 @@ mod fault;
 mod fingerprint;
 mod first_entry;
 mod following;
+mod inquiry;
 mod invariants;
 mod lease;
 mod log;
@@ -161,6 +164,7 @@ mod settle;
 mod sleep;
 mod slow_link;
 mod snapshot;
+mod snapshot_requests;
 mod stamp;
 mod status;
 mod step;
@@ -294,9 +298,11 @@ pub struct Raft {
     is_retired: bool,
 
     commit: LogIndex,
-    /// The last index that was handed to the embedder. At a leader, it may be on trial and not committed.
+    /// The last index that was handed to the embedder. It may be on trial and not committed.
     applied: LogIndex,
     trials: trial::Trials,
+    /// The index that a snapshot must reach, while the embedder's state needs one (`snapshot_requests.rs`).
+    requested: Option<LogIndex>,
 
     /// The id of this node's disk.
     disk: DiskId,
@@ -459,6 +465,7 @@ impl Raft {
             commit,
             applied: base.index,
             trials: trial::Trials::default(),
+            requested: None,
             started: (log.last(), now.mono),
             log,
             membership,

@@ -84,6 +84,9 @@ impl Raft {
         let (State::Follower, Some(leader)) = (&self.state, self.leader) else { return };
         if let Some(round) = self.replies.beat.take() {
             self.send(leader, Message::HeartbeatReply { term, round, wall: self.now.wall }, out);
+            if let Some(index) = self.requested {
+                self.send(leader, Message::SnapshotRequest { term, index }, out);
+            }
         }
         let done = self.writes.done();
         if let Some((_, snapshot)) = self.replies.installed.take_if(|(write, _)| *write <= done) {

@@ -267,6 +267,14 @@ impl Progress {
         news
     }
 
+    /// Like [`accepted`](Self::accepted), for a peer that needs its snapshot whatever entries it has.
+    pub(super) fn accepted_during_transfer(&mut self, matched: LogIndex) -> bool {
+        self.next = self.next.max(matched + 1);
+        let is_new = matched > self.matched;
+        self.matched = self.matched.max(matched);
+        is_new
+    }
+
     /// Returns whether a rejection of the append after index `probed` is current, as opposed to stale (trap
     /// 12).
     ///

@@ -164,7 +164,7 @@ impl Raft {
             return;
         }
         // A read waits for the entries on trial too, because a database may show them before their result is reported.
-        let (commit, agreed, now) = (self.commit, self.agreed(), self.now.mono);
+        let (commit, agreed, now) = (self.commit, self.runnable().max(self.commit), self.now.mono);
         let State::Leader(lead) = &self.state else { return };
         let mut is_known = commit >= lead.first.max(lead.reads.floor) && !lead.reads.is_paused;
         planted!("read-before-the-no-op" => is_known = true);

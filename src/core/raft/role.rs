@@ -126,8 +126,9 @@ pub(super) struct Leading {
     pub(super) first: LogIndex,
     /// The last index of this term that a majority has stored.
     pub(super) agreed: LogIndex,
-    /// The last index that needs no trial any more (`trial.rs`).
-    pub(super) passed: LogIndex,
+    /// The last index that is committed without a trial, because no inherited command comes before it (`trial.rs`).
+    pub(super) exempt: LogIndex,
+    pub(super) snapshot_requests: super::snapshot_requests::SnapshotRequests,
     /// The index of the last committed configuration that `tend_membership` has already processed.
     pub(super) settled: Option<LogIndex>,
     /// A leadership transfer in progress.

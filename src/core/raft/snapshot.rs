@@ -216,6 +216,7 @@ impl Raft {
         let (base, saved) = (self.log.base().index, sendable(None, self.snapshot.as_ref()));
         (base > saved.map_or(0, |it| it.id.last.index) && self.has_follower_before(base))
             || self.overwrite_awaits_snapshot()
+            || self.request_awaits_snapshot()
     }
 
     #[inline(never)]
@@ -377,6 +378,7 @@ impl Raft {
         let Some(peer) = lead.peers.get_mut(from) else { return Ok(()) };
         peer.contact = now;
         if let SnapshotProgress::Installed(matched) = progress {
+            lead.snapshot_requests.forget(from);
             return self.on_append_accepted(from, matched);
         }
         let Sending::Snapshot(transfer) = &mut peer.sending else { return Ok(()) };
@@ -429,7 +431,7 @@ impl Raft {
             // up to there instead of downloading it.
             self.commit_to(meta.id.last.index);
         }
-        if meta.id.last.index <= self.commit {
+        if !self.can_use_snapshot(meta.id.last.index) {
             return self.decline(from, meta.id, out);
         }
         self.expect(meta, out);
@@ -482,7 +484,7 @@ impl Raft {
     /// meantime.
     #[inline]
     pub(super) fn forget_overtaken(&mut self, out: &mut Actions) {
-        if self.incoming.as_ref().is_some_and(|i| i.meta.id.last.index <= self.commit) {
+        if self.incoming.as_ref().is_some_and(|i| !self.can_use_snapshot(i.meta.id.last.index)) {
             self.forget_incoming(out);
         }
     }
@@ -522,7 +524,7 @@ impl Raft {
             return out.push(Action::DropSnapshot { snapshot });
         };
         let meta = incoming.meta;
-        let mut is_ahead = meta.id.last.index > self.commit;
+        let mut is_ahead = self.can_use_snapshot(meta.id.last.index);
         planted!("snapshot-sets-state-back" => is_ahead = true);
         if !is_ahead || matches!(self.state, State::Leader(_)) {
             return out.push(Action::DropSnapshot { snapshot });
@@ -536,8 +538,9 @@ impl Raft {
             self.commit_to(meta.id.last.index);
         }
         self.stage_switch(meta.clone(), keeps_suffix, out);
-        self.commit = meta.id.last.index;
-        self.applied = self.commit;
+        self.applied = meta.id.last.index;
+        self.commit = self.applied.max(if self.requested.take().is_some() { self.commit } else { 0 });
+        self.forget_failure(0);
         // The next write will contain the snapshot record. Acknowledge the snapshot only when that write is
         // durable.
         let mut write = self.writes.issued() + 1;

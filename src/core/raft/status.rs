@@ -76,6 +76,11 @@ impl Raft {
         Version::from_cbor(&raise.data)
     }
 
+    /// Returns whether the log in memory has the entry `id`.
+    pub(crate) fn holds(&self, id: super::LogId) -> bool {
+        self.log.holds(id)
+    }
+
     /// Returns the id of this node's disk.
     pub fn disk(&self) -> DiskId {
         self.disk

@@ -132,6 +132,9 @@ impl Raft {
             | Message::Asleep { .. }
             | Message::Takeover { .. }
             | Message::Retiring { .. }
+            | Message::Inquiry { .. }
+            | Message::InquiryReply { .. }
+            | Message::SnapshotRequest { .. }
             | Message::SnapshotReply { .. } => {}
         }
         let mut is_stale = term < self.hard.term;
@@ -189,6 +192,9 @@ impl Raft {
             Message::TimeoutNow { .. } => self.on_timeout_now(from, out),
             Message::Takeover { .. } => self.on_takeover(from),
             Message::Retiring { .. } => self.on_retiring(from, out),
+            &mut Message::Inquiry { about, .. } => self.on_inquiry(from, about, out),
+            &mut Message::InquiryReply { cleared, commit, .. } => self.on_inquiry_reply(cleared, commit, out),
+            &mut Message::SnapshotRequest { index, .. } => self.on_snapshot_request(from, index),
             &mut Message::Sleep { round, last, time, .. } => self.on_sleep(from, round, last, time, out),
             &mut Message::Asleep { round, wall, .. } => self.on_asleep(from, round, wall, out),
             &mut Message::ReadIndex { query, .. } => self.on_read(Asker::Peer(from, query), out),
@@ -249,6 +255,9 @@ impl Raft {
             | Message::Asleep { .. }
             | Message::Takeover { .. }
             | Message::Retiring { .. }
+            | Message::Inquiry { .. }
+            | Message::InquiryReply { .. }
+            | Message::SnapshotRequest { .. }
             | Message::SnapshotReply { .. } => return,
         };
         self.send(from, reply, out);

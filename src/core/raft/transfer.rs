@@ -225,14 +225,10 @@ impl Raft {
 
     fn tell_successor(&mut self, out: &mut Actions) {
         let (term, last): (_, LogIndex) = (self.hard.term, self.log.last().index);
-        let (is_on_trial, soon) = (self.is_on_trial(last), self.now.mono + self.config.election_timeout / 2);
-        let awaits_trial = self.awaits_trial();
+        let awaits_trial = self.will_try(last);
         let State::Leader(lead) = &mut self.state else { return };
         let Some(handover) = lead.handover.as_mut().filter(|handover| !handover.told) else { return };
-        // The successor could not take a command back. A stalled state must not keep the leadership, though.
-        if (awaits_trial || is_on_trial && soon < handover.deadline)
-            && !planted!("transfer-overtakes-a-trial")
-        {
+        if awaits_trial && !planted!("transfer-overtakes-a-trial") {
             return;
         }
         let mut has_all = lead.peers.get(handover.to).is_some_and(|peer| peer.matched == last);

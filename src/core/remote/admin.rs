@@ -51,6 +51,8 @@ pub enum Order {
     Align,
     /// Set the state's time back to that of the voters' clocks. The reply is always `true`.
     AlignTime,
+    /// Take back the command at this index, which has panicked at this leader.
+    Skip(u64),
     /// Begin a backup, and reply with its first bytes.
     Backup {
         /// Whether to take what the node has, without asking a majority.

@@ -14,7 +14,8 @@ pub struct Config {
     /// The settings of the Raft core.
     pub raft: raft::Config,
     /// The number of bytes by which the encoded log must grow after a snapshot before the next snapshot is
-    /// saved. `None` disables automatic snapshots.
+    /// saved. `None` disables automatic snapshots. An embedded node also saves one once its commands have taken a second,
+    /// plus four times as long as its last snapshot.
     pub snapshot_log_bytes: Option<u64>,
     /// A second condition for an automatic snapshot: the log must also have grown by this percentage of the
     /// last snapshot's size. This keeps a large state from being saved too often.

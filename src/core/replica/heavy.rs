@@ -76,7 +76,7 @@
 //!
 //! **8. Heavy entries make a snapshot due.** A restart applies the log since the last snapshot again, and a
 //! heavy entry may have only a few bytes, so the size of the log says too little. A snapshot is due when
-//! heavy entries have taken about 10 s longer than saving one would.
+//! heavy entries have taken about 10 s longer than saving one would. (`replica/replay_time.rs`)
 //!
 //! # Heavy reads
 //!
@@ -117,12 +117,6 @@ use super::{Action, Actions, Garbage, Kind, Replica, StateMachine, StateSize, Us
 use crate::raft::{Entry, EntryKind, Fault};
 use crate::time::Micros;
 
-/// The time, in microseconds, that heavy entries may add to a restart before a snapshot is requested. The
-/// estimated time for saving the snapshot, at `SAVED_PER_MICROSECOND` bytes per microsecond, is added to this
-/// limit.
-const MOST_UNSAVED: Micros = 10_000_000;
-const SAVED_PER_MICROSECOND: u64 = 50;
-
 /// The task number of a loan that no task will end. Real tasks are numbered from 1.
 const NO_TASK: u64 = 0;
 
@@ -139,22 +133,11 @@ pub(super) struct Heavy<S> {
     counted_at: Micros,
     /// The time for which requests have been stalled, and which has not yet been added to their deadlines.
     owed: Micros,
-    /// The total time that heavy entries have taken since the last snapshot. A restart would spend this time
-    /// again to replay them.
-    pub(super) unsaved: Micros,
 }
 
 impl<S> Default for Heavy<S> {
     fn default() -> Self {
-        Self {
-            threshold: None,
-            lag: Lag::default(),
-            loan: None,
-            last_task: 0,
-            counted_at: 0,
-            owed: 0,
-            unsaved: 0,
-        }
+        Self { threshold: None, lag: Lag::default(), loan: None, last_task: 0, counted_at: 0, owed: 0 }
     }
 }
 
@@ -369,10 +352,11 @@ impl<S: StateMachine> Replica<S> {
             Input::Entry { entry, .. } => {
                 self.done.applying.begin_task();
                 self.done.applying.add(work);
-                self.heavy.unsaved += kind.map_or(self.mono - since, |_| nanos / 1_000);
-                let most = MOST_UNSAVED
-                    + self.machine.state.hooks().usage().bytes.unwrap_or(0) / SAVED_PER_MICROSECOND;
-                self.snapshot_asked |= self.heavy.unsaved > most && self.config.snapshot_log_bytes.is_some();
+                self.replay_time.add(kind.map_or((self.mono - since).saturating_mul(1_000), |_| nanos));
+                if self.supervised.is_none() && self.config.snapshot_log_bytes.is_some() {
+                    let bytes = self.machine.state.hooks().usage().bytes.unwrap_or(0);
+                    self.snapshot_asked |= self.replay_time.is_heavy(bytes);
+                }
                 self.conclude(&entry, self.forwarded_for(&entry), self.replies.mark(), effect?, out);
             }
             Input::Query { tag: Some(tag), .. } if self.pending.take_ready(tag) => {

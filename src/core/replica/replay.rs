@@ -11,7 +11,7 @@ use super::apply::Machine;
 use super::envelope::Envelope;
 use super::hooks::view_to_compare;
 use super::snapshot::{ReplicaView, Restored};
-use super::{Context, Journaled, Recheck, StateKind, StateMachine};
+use super::{Context, Journaled, Panic, Recheck, StateKind, StateMachine, Supervisor};
 use crate::raft::{
     ConfigError, Configuration, Entries, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta, Stamp,
     Version,
@@ -37,14 +37,28 @@ pub(crate) struct Replayed<S: StateMachine> {
     pub(crate) configuration: Configuration,
     /// The total encoded length of the replayed entries, in bytes.
     pub(crate) bytes: u64,
+    /// The time that they have taken, in nanoseconds.
+    pub(crate) nanos: u64,
     pub(crate) recheck: Recheck,
+    /// The panic that has cost the replay its state. It has gone on with an empty one, and without the commands.
+    pub(crate) panic: Option<Box<Panic>>,
 }
 
 impl<S: StateMachine> Replayed<S> {
     /// Applies the next entry, and compares the state with that from before the restart.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), Fault> {
-        self.replay.apply_one(entry)?;
-        self.replay.compare(entry.id.index, &mut self.recheck);
+    pub(crate) fn apply(&mut self, entry: &Entry, supervisor: Option<Supervisor>) -> Result<(), Fault> {
+        // Without a state, the node still needs the cluster's version and time.
+        let is_needed = self.panic.is_none() || matches!(entry.kind, EntryKind::Version | EntryKind::Clock);
+        if is_needed && let Err(panic) = self.replay.try_entry(entry, supervisor)? {
+            drop(self.replay.machine.give_up_state());
+            self.panic.get_or_insert(panic);
+        }
+        if self.panic.is_none() {
+            self.replay.compare(entry.id.index, &mut self.recheck);
+        } else {
+            self.replay.machine.applied = entry.id;
+            self.replay.machine.stamp = entry.stamp;
+        }
         Ok(())
     }
 }
@@ -83,11 +97,23 @@ impl<S: StateMachine> Replay<S> {
     }
 
     fn apply_one(&mut self, entry: &Entry) -> Result<(), Fault> {
+        self.try_entry(entry, None).map(drop)
+    }
+
+    /// Applies the next entry, and lets a `supervisor` catch its panic. The state is then half changed.
+    pub(crate) fn try_entry(
+        &mut self,
+        entry: &Entry,
+        supervisor: Option<Supervisor>,
+    ) -> Result<Result<(), Box<Panic>>, Fault> {
         self.replies.clear();
-        self.machine.apply(entry, &mut self.replies)?;
+        match self.machine.try_entry(supervisor, entry, false, &mut self.replies) {
+            Ok(effect) => drop(effect?),
+            Err(panic) => return Ok(Err(panic)),
+        }
         // No client is waiting during a replay, so garbage can be freed right here instead of in the background.
         drop(self.machine.state.take_garbage());
-        Ok(())
+        Ok(Ok(()))
     }
 
     /// Applies the next entry. If it `is_watched`, returns the changes that a watcher would get.

@@ -380,6 +380,8 @@ pub enum Refused {
     /// The states of the nodes differ, and no vote may decide between them, so the cluster takes no writes. The nodes with
     /// the leader's state still serve reads, and the leader's health says what to do.
     Split,
+    /// An entry of the log panics and cannot be taken back, so the cluster takes no writes. The leader's health says what to do.
+    EntryPanics,
 }
 
 impl core::fmt::Display for Refused {
@@ -404,6 +406,10 @@ impl core::fmt::Display for Refused {
             Self::Transferring => "the leader is handing over",
             Self::TooManyBlocked => "too many commands are blocked, or they wait for too many keys",
             Self::Doubted => "the state of this node may be wrong, as its health explains; use another node",
+            Self::EntryPanics => {
+                "an entry of the log panics and cannot be taken back, so the cluster takes no writes. The health of the \
+                 leader says which entry, and what to do"
+            }
             Self::Split => {
                 "the states of the nodes differ, and no vote may decide between them, so the cluster takes no writes. The \
                  health of the leader says which nodes differ, and what to do"

@@ -5,10 +5,11 @@
 //!
 //! A leader cannot tell such a stall from a command that is slow on every node. Its successor can: a node declines the
 //! leadership while its own state is slow, and for a while afterwards. A state counts as slow in half of the time in
-//! which it counts as stalled, so nodes of similar speed do not pass the leadership around. The exception is an entry on
-//! trial (`raft/trial.rs`), which no follower has begun: it moves the leadership once.
+//! which it counts as stalled, so nodes of similar speed do not pass the leadership around.
 //!
-//! A database that counts its steps has not stalled for as long as it makes any. So a long migration keeps its leader.
+//! A leader whose state is in memory stays while it tries a command (`raft/trial.rs`), because no follower has begun that
+//! command, and each would take as long. A database might wait for a hung disk instead. But one that counts its steps has not
+//! stalled for as long as it makes any, so a long migration keeps its leader.
 
 use super::{Migrations, Replica, StateMachine};
 use crate::raft::{DiskTrouble, PATIENCE, StateHealth};
@@ -20,7 +21,7 @@ use crate::time::Micros;
 const BACKLOG_BYTES: usize = 16 << 20;
 
 /// A rehearsal gets this many times the usual patience. The user's function may take its time without any step of the
-/// database, and each successor would only begin it again.
+/// database, and each successor would only begin it again. A stop or an ordered transfer waits as long for a trial.
 const REHEARSAL_PATIENCE: u64 = 10;
 
 /// The work for which the state is away, as far as it decides whether another leader would help.
@@ -60,6 +61,8 @@ struct Circumstances {
     /// Whether writes wait for the running task or job.
     holds_up_writes: bool,
     is_database: bool,
+    /// Whether the running task tries a command.
+    is_trial: bool,
     /// What makes the state unfit, however quick it is.
     trouble: Option<DiskTrouble>,
 }
@@ -89,12 +92,13 @@ impl Stalls {
         self.running.map_or(0, |(_, since)| now - since.max(self.progress.1))
     }
 
-    /// Returns the health of the state, and whether it is at work that has not stalled yet.
+    /// Returns the health of the state, and whether it is unlikely to apply further entries soon.
     fn judge(&mut self, it: &Circumstances) -> (StateHealth, bool) {
         let (purpose, since) = self.running.unwrap_or((Purpose::Entries, it.now));
         let (time, idle) = (it.now - since, self.idle_time(it.now));
-        let has_stalled =
-            idle / if purpose == Purpose::Rehearsal { REHEARSAL_PATIENCE } else { 1 } >= it.patience;
+        let has_stalled = idle
+            / if purpose == Purpose::Rehearsal || it.is_trial { REHEARSAL_PATIENCE } else { 1 }
+            >= it.patience;
         let is_slow = time >= it.patience / 2;
         if is_slow && purpose == Purpose::Entries {
             // A node that needs 20 s for a command does not relieve a leader that needs 25 s.
@@ -104,7 +108,7 @@ impl Stalls {
             StateHealth::Unfit(trouble)
         } else if self.is_damaged && !planted!("damaged-database-leads") {
             StateHealth::Unfit(DiskTrouble::DatabaseDamaged)
-        } else if has_stalled && it.holds_up_writes && !planted!("stalled-database-leads") {
+        } else if has_stalled && it.holds_up_writes && !it.is_trial && !planted!("stalled-database-leads") {
             StateHealth::Unfit(if it.is_database {
                 DiskTrouble::DatabaseStalls
             } else {
@@ -117,7 +121,7 @@ impl Stalls {
         };
         self.is_in_doubt = health != StateHealth::Fit || self.running.is_some();
         let is_unfit = matches!(health, StateHealth::Unfit(_));
-        (health, self.running.is_some() && !has_stalled && !is_unfit)
+        (health, has_stalled || is_unfit)
     }
 }
 
@@ -143,7 +147,7 @@ impl<S: StateMachine> Replica<S> {
     /// otherwise fill the memory of a node whose state has stalled, or whose database is slower than the leader's.
     #[inline]
     pub(crate) fn is_state_behind(&self) -> bool {
-        (self.on_disk.is_some() || self.stall().is_some())
+        (self.on_disk.is_some() || self.stall().is_some() || self.is_blocked())
             && self.raft.committed_bytes_after(self.machine.applied.index)
                 > BACKLOG_BYTES.min(self.config.raft.max_uncommitted_bytes)
             && !self.awaits_join()
@@ -159,14 +163,17 @@ impl<S: StateMachine> Replica<S> {
     /// Tells the Raft core whether the state is fit for a leader.
     #[cold]
     pub(super) fn judge_state(&mut self) {
+        self.tend_blocker();
         let steps = self.shared_database().map_or(0, |it| it.steps());
         if steps != self.stalls.progress.0 && !planted!("working-database-has-stalled") {
             self.stalls.progress = (steps, self.mono);
         }
-        let holds_up_writes = match self.stalls.running.map_or(Purpose::Entries, |it| it.0) {
+        let purpose = self.stalls.running.map_or(Purpose::Entries, |it| it.0);
+        let has_trial = self.raft.is_on_trial(self.raft.agreed());
+        let holds_up_writes = match purpose {
             Purpose::Entries | Purpose::Rehearsal => true,
             Purpose::Reading | Purpose::Import => self.backlog.len() > 0 || !self.queue.requests.is_empty(),
-            Purpose::Visit => self.is_state_behind() || self.raft.is_on_trial(self.raft.agreed()),
+            Purpose::Visit => self.is_state_behind() || has_trial,
             Purpose::Export => false,
         };
         let trouble = if self.is_too_doubted_to_lead() {
@@ -175,14 +182,20 @@ impl<S: StateMachine> Replica<S> {
             Some(DiskTrouble::DatabaseWaits)
         } else if self.rehearsals.migrations == Migrations::Failed && self.rehearses() {
             Some(DiskTrouble::NotMigrated)
+        } else if self.is_state_lost() {
+            Some(DiskTrouble::StateLost)
         } else {
-            self.is_state_lost().then_some(DiskTrouble::StateLost)
+            self.is_blocked().then_some(DiskTrouble::EntryPanics)
         };
-        let (health, is_working) = self.stalls.judge(&Circumstances {
+        let (health, is_stuck) = self.stalls.judge(&Circumstances {
             now: self.mono,
             patience: self.patience(),
             holds_up_writes,
             is_database: self.on_disk.is_some(),
+            is_trial: has_trial
+                && purpose == Purpose::Entries
+                && self.on_disk.is_none()
+                && !planted!("slow-trial-moves-the-leadership"),
             trouble,
         });
         if self.is_doubted() {
@@ -190,6 +203,6 @@ impl<S: StateMachine> Replica<S> {
             self.stalls.review();
         }
         self.raft.set_state_health(health);
-        self.raft.set_state_working(is_working);
+        self.raft.set_state_stuck(is_stuck && !self.expects_verdict());
     }
 }

@@ -15,7 +15,7 @@ use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, OpenError};
 use crate::budget::MemoryBudget;
 use crate::defrag::{Defragmenter, Pass, Walk};
 use crate::raft::{Configuration, Entries, EntryKind, Fault, LogIndex};
-use crate::replica::{Recheck, Replay, Replayed, StateMachine};
+use crate::replica::{Recheck, Replay, Replayed, StateMachine, Supervisor};
 
 /// The committed entries after the snapshot that recovery has verified but not kept in memory. `last` is the
 /// index of the last such entry.
@@ -40,6 +40,7 @@ pub(crate) struct Reapply<S: StateMachine> {
     replayed: Replayed<S>,
     error: Option<ReapplyError>,
     memory: Memory,
+    supervisor: Option<Supervisor>,
 }
 
 /// The bytes of entries after which the process is measured again. A short removal can waste a whole leaf.
@@ -77,9 +78,12 @@ impl<S: StateMachine> Reapply<S> {
         configuration: Configuration,
         recheck: Recheck,
         budget: MemoryBudget,
+        supervisor: Option<Supervisor>,
     ) -> Self {
         let memory = Memory { budget, others: None, unmeasured: 0, defragmenter: Defragmenter::default() };
-        Self { skipped, replayed: Replayed { replay, configuration, bytes: 0, recheck }, error: None, memory }
+        let supervisor = supervisor.filter(|_| !planted!("long-replay-is-unguarded"));
+        let replayed = Replayed { replay, configuration, bytes: 0, nanos: 0, recheck, panic: None };
+        Self { skipped, replayed, error: None, memory, supervisor }
     }
 
     pub(crate) const fn replay(&self) -> &Replay<S> {
@@ -109,10 +113,15 @@ impl<S: StateMachine> Reapply<S> {
         let next = reader.next(read).map_err(ReapplyError::Log)?;
         let wanted = to.replay.applied().index + 1..=*last;
         let entries: Entries = reader.take_committed(0).filter(|it| wanted.contains(&it.id.index)).collect();
-        for entry in entries.iter() {
-            to.apply(entry).map_err(ReapplyError::Entry)?;
-            self.memory.count(entry.packed_len(), |pass| to.replay.defragment(pass));
-        }
+        let (applied, nanos) = Supervisor::time(self.supervisor, || {
+            for entry in entries.iter() {
+                to.apply(entry, self.supervisor)?;
+                self.memory.count(entry.packed_len(), |pass| to.replay.defragment(pass));
+            }
+            Ok(())
+        });
+        applied.map_err(ReapplyError::Entry)?;
+        to.nanos += nanos;
         to.bytes += entries.packed_len() as u64;
         if let Some(entry) = entries.iter().rfind(|it| it.kind == EntryKind::Configuration) {
             let fault = Fault::Invariant("the log holds a configuration that cannot be read");

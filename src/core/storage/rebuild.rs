@@ -1,12 +1,12 @@
 //! Rebuilds the state of a running node from its snapshot and its log, after a command has panicked in that state.
 
-use alloc::vec::Vec;
+use alloc::boxed::Box;
 
 use super::{
     DiskError, DiskJob, DiskOp, DiskResult, FileName, Identity, LoadError, LoadSnapshot, ReadEntries,
 };
 use crate::raft::{Entries, LogIndex, SnapshotMeta};
-use crate::replica::{Replay, ReplicaRestorer, StateKind, StateMachine};
+use crate::replica::{Panic, Replay, ReplicaRestorer, StateKind, StateMachine, Supervisor};
 
 /// The reason why a state could not be rebuilt.
 #[derive(Debug)]
@@ -14,6 +14,8 @@ pub(crate) enum RebuildError {
     Disk(DiskError),
     /// The next start will find this file damaged or missing.
     File(Option<FileName>),
+    /// An entry that this state had passed has panicked this time.
+    Panic(Box<Panic>),
 }
 
 /// A disk job that loads the snapshot, and applies the entries after it. The job writes nothing.
@@ -23,6 +25,7 @@ pub(crate) struct Rebuild<S: StateMachine> {
     stored: ReadEntries,
     recent: Entries,
     pub(crate) last: LogIndex,
+    supervisor: Option<Supervisor>,
     state: Result<Replay<S>, RebuildError>,
 }
 
@@ -35,6 +38,7 @@ impl<S: StateMachine> Rebuild<S> {
         stored: ReadEntries,
         recent: Entries,
         last: LogIndex,
+        supervisor: Option<Supervisor>,
     ) -> Self {
         let load = snapshot.map(|snapshot| {
             let file = FileName::snapshot(snapshot.id.last);
@@ -45,6 +49,7 @@ impl<S: StateMachine> Rebuild<S> {
             stored,
             recent,
             last,
+            supervisor,
             state: Replay::of_kind(kind, None, None).or(Err(RebuildError::File(None))),
         }
     }
@@ -72,9 +77,11 @@ impl<S: StateMachine> Rebuild<S> {
         }
         let op = self.stored.next(last);
         let recent = if op.is_none() { &self.recent[..] } else { &[] };
-        let entries = Vec::from_iter(self.stored.drain().chain(recent.iter().cloned()));
         if let Ok(replay) = &mut self.state {
-            replay.apply(&entries.into()).or(Err(RebuildError::File(None)))?;
+            for entry in self.stored.drain().chain(recent.iter().cloned()) {
+                let tried = replay.try_entry(&entry, self.supervisor).or(Err(RebuildError::File(None)))?;
+                tried.map_err(RebuildError::Panic)?;
+            }
         }
         Ok(op)
     }

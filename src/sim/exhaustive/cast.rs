@@ -35,7 +35,7 @@ pub(super) enum Stimulus {
     Propose,
     Read(u8),
     Save,
-    /// The leader runs its next command, which panics if the value is `true`.
+    /// The node runs its next command on trial, which panics if the value is `true`.
     Try(bool),
     /// The node crashes and restarts. The value is the number of pending atomic writes that reach the disk
     /// first.

@@ -169,7 +169,14 @@ impl Member {
             Message::Heartbeat { .. } | Message::TimedHeartbeat { .. } | Message::Sleep { .. }
         )
         .then_some(message.term());
+        let is_inquiry_reply = matches!(message, Message::InquiryReply { .. });
+        let before = self.raft.status();
         let mut effects = self.step([Event::Receive { from, message }]);
+        if is_inquiry_reply && before.role == Role::Leader {
+            let after = self.raft.status();
+            effects.reached.extend((after.role == Role::Candidate).then_some("inquiry clears a command"));
+            effects.reached.extend((after.commit > before.commit).then_some("inquiry finds a commit"));
+        }
         let confirms_another = |sent: &Flight| match sent.message {
             Message::HeartbeatReply { term, round: 1.., .. } => beat.is_some_and(|beat| beat != term),
             _ => false,
@@ -253,10 +260,7 @@ impl Member {
     pub(super) fn try_command(&mut self, panics: bool) -> Effects {
         let (entry, mut tried) = (self.backlog.pop_front().expect("a trial"), Effects::default());
         if panics && self.state.1 & HAS_OUTCOME == 0 {
-            if self.raft.status().commit >= entry.id.index {
-                return Effects::broken("trials: a command panics that is committed, and ends every node");
-            }
-            assert!(self.raft.fail_trial(entry.id.index, Bytes::from_static(b"void")));
+            self.raft.fail_entry(entry.id.index, Some(Bytes::from_static(b"void")));
             self.backlog.clear();
             tried.reached.push("command panics");
         } else {
@@ -363,6 +367,7 @@ impl Member {
                     ));
                 }
                 self.state = (last.index, checksum);
+                self.backlog.clear();
                 effects.applied.push(Applied::Switch(snapshot.id));
                 effects.reached.push("snapshot installed");
                 if self.raft.status().last.index > last.index {

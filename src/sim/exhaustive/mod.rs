@@ -17,7 +17,7 @@
 //! * The node receives nothing for one election timeout, or until its election timer fires, or its heartbeat is
 //!   due.
 //! * A command is proposed, a read is requested, or a snapshot is saved.
-//! * A leader runs a command on trial, which may panic.
+//! * A leader or a former leader runs a command on trial, which may panic.
 //! * The node crashes between any two atomic parts of its pending writes, and restarts from its disk. Crash and
 //!   restart are a single step, because a node that is down is equivalent to a node that takes no steps for a
 //!   while.

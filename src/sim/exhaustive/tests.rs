@@ -301,7 +301,7 @@ fn model_checker_detects_a_snapshot_install_that_drops_later_entries() {
 
 /// Returns bounds around commands that may panic, for `nodes` nodes of which the last `learners` have no vote.
 fn trials(nodes: usize, learners: usize, budget: Budget) -> Bounds {
-    let budget = Budget { proposals: budget.proposals.max(1), panics: 1, ..budget };
+    let budget = Budget { proposals: budget.proposals.max(1), panics: budget.panics.max(1), ..budget };
     Bounds { start: Start::Established, learners, ..bounds(nodes, PLAIN, budget) }
 }
 
@@ -327,22 +327,47 @@ fn explore_trials(states: usize) {
     }
 }
 
+/// Lets a command that is on trial outlast its leader, which may pass it, fail it or crash meanwhile.
+fn explore_inquiries(states: usize) {
+    let mut reached = BTreeMap::new();
+    for (nodes, budget) in [
+        (2, Budget { timeouts: 1, beats: 1, panics: 2, ..NONE }),
+        (2, Budget { timeouts: 1, crashes: 1, panics: 2, ..NONE }),
+        (2, Budget { timeouts: 2, panics: 2, ..NONE }),
+        (3, Budget { timeouts: 1, panics: 2, ..NONE }),
+    ] {
+        let found = explore(&Bounds { states, ..trials(nodes, 0, budget) }, None);
+        let Exploration { states, depth, complete, .. } = found;
+        println!("{nodes} nodes, {budget:?}: {states} states, depth {depth}, complete: {complete}");
+        assert_eq!(found.violation, None);
+        reached.extend(found.reached);
+    }
+    for event in ["inquiry clears a command", "inquiry finds a commit"] {
+        assert!(reached.contains_key(event), "never reached: {event}");
+    }
+}
+
 #[test]
 fn panics_break_no_invariant_in_the_first_states() {
     explore_trials(30_000);
+    explore_inquiries(100_000);
 }
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
 fn panics_break_no_invariant_in_five_million_states() {
     explore_trials(5_000_000);
+    explore_inquiries(5_000_000);
 }
 
 #[test]
 fn model_checker_finds_a_violation_without_each_rule_of_trials() {
     for (name, bounds) in [
         ("commit-precedes-the-trial", trials(2, 0, NONE)),
-        ("inherited-entry-is-on-trial", trials(2, 0, Budget { timeouts: 1, ..NONE })),
+        ("inherited-entry-is-cut-unasked", trials(2, 0, Budget { timeouts: 1, ..NONE })),
+        ("term-is-cleared-during-a-trial", trials(2, 0, Budget { timeouts: 1, ..NONE })),
+        ("inquiry-ignores-a-commit", trials(2, 0, Budget { timeouts: 1, ..NONE })),
+        ("any-process-clears-a-term", trials(2, 0, Budget { timeouts: 1, crashes: 1, ..NONE })),
         ("verdict-outlives-its-log", trials(2, 0, Budget { timeouts: 2, ..NONE })),
     ] {
         let bug = crate::sim::planted::find(name).expect("the catalogue has it");

@@ -87,6 +87,11 @@ fn message(message: &Message) -> String {
         Message::Asleep { round, .. } => format!("Asleep@{term} #{round}"),
         Message::Takeover { .. } => format!("Takeover@{term}"),
         Message::Retiring { .. } => format!("Retiring@{term}"),
+        Message::Inquiry { about, .. } => format!("Inquiry@{term} about {about}"),
+        Message::InquiryReply { cleared, commit, .. } => {
+            format!("InquiryReply@{term} cleared {cleared} commit {commit}")
+        }
+        Message::SnapshotRequest { index, .. } => format!("SnapshotRequest@{term} index {index}"),
         Message::TimeoutNow { .. } => format!("TimeoutNow@{term}"),
         Message::ReadIndex { query, .. } => format!("ReadIndex@{term} {}.{}", query.life, query.number),
         Message::ReadIndexReply { query, index, .. } => {

@@ -171,7 +171,10 @@ fn of_core(message: &Message) -> (Kind, Fields) {
         Message::LeaseGranted { round, .. } => (Kind::LeaseGranted, vec![number("round", *round)]),
         // No `Node` sends these messages.
         Message::Sleep { .. } | Message::Asleep { .. } | Message::Takeover { .. } => (Kind::Unknown, vec![]),
-        Message::Retiring { .. } => (Kind::Unknown, vec![]),
+        Message::Retiring { .. }
+        | Message::Inquiry { .. }
+        | Message::InquiryReply { .. }
+        | Message::SnapshotRequest { .. } => (Kind::Unknown, vec![]),
         Message::TimeoutNow { .. } => (Kind::TimeoutNow, vec![]),
         Message::ReadIndex { query, .. } => (Kind::ReadIndex, query_fields(*query)),
         Message::ReadIndexReply { query, index, .. } => {

@@ -1,5 +1,5 @@
-//! The subcommands that change a cluster with one order: `init`, `member`, `transfer`, `upgrade`, `align` and
-//! `align-time`.
+//! The subcommands that change a cluster with one order: `init`, `member`, `transfer`, `upgrade`, `align`,
+//! `align-time` and `skip`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -98,6 +98,21 @@ make sure that the clocks are right. The times that the state has stored stay as
 deadline comes later by the difference. The command can be repeated.
 
   --yes                    confirm that the time goes back
+
+Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
+";
+
+const SKIP_HELP: &str = "\
+usage: quorate skip INDEX --yes [FLAGS]
+
+Takes back the command at INDEX of the log, which has panicked and stops all writes. 'quorate health' names
+the index if this is needed.
+
+A leader does this by itself, unless an earlier leader has ended while it ran the command. If the command
+has succeeded there, that leader may have acknowledged it and the few commands after it, and they are lost.
+So start a build that can apply the command instead, unless you know that it cannot have succeeded.
+
+  --yes                    confirm that the command has never succeeded
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
@@ -258,4 +273,19 @@ pub(super) fn align(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
     node.order(&Order::Transfer(Some(id)))?;
     let done = format!("all members have the state of node {id}");
     give(node, &Order::Align, &arguments, &done, &done)
+}
+
+pub(super) fn skip(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("skip", SKIP_HELP, (parser, own), &["yes"])?;
+    let [text] = arguments.exactly(["the INDEX that 'health' names"])?;
+    let index = text.to_str().and_then(|it| it.parse().ok());
+    let index = index.ok_or_else(|| Usage(format!("'{}' is no index of the log", text.display())))?;
+    confirm(&arguments)?;
+    let node = doors.choose(|it| match it.leader {
+        Some(leader) if leader == it.id => Ok(()),
+        Some(leader) => Err(format!("node {leader} leads")),
+        None => Err("it knows no leader".into()),
+    })?;
+    let done = format!("the command at index {index} is skipped");
+    give(node, &Order::Skip(index), &arguments, &done, &done)
 }

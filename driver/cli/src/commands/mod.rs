@@ -3,7 +3,7 @@
 //! | file | subcommands |
 //! | --- | --- |
 //! | `status.rs` | `status`, `health` and `member list` |
-//! | `changes.rs` | `init`, `member`, `transfer`, `upgrade`, `align` and `align-time` |
+//! | `changes.rs` | `init`, `member`, `transfer`, `upgrade`, `align`, `align-time` and `skip` |
 //! | `backup.rs` | `backup` |
 //! | `sql.rs` | `sql` |
 //! | `past.rs`, `statements.rs` | `log` and `verify`; `log` for a database |
@@ -46,6 +46,7 @@ Through the doors of running nodes:
   upgrade   enable the commands of a new build after all nodes have it
   align     replace the states of all nodes by that of one node
   align-time  set the cluster's time back to that of its clocks
+  skip      take back a command that has panicked and stops all writes
   backup    save a backup
 
 On files:
@@ -92,6 +93,7 @@ fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
         ("upgrade", _) => changes::upgrade(parser, own, Version::new(CLUSTER_VERSION, S::LEVEL)),
         ("align", _) => changes::align(parser, own),
         ("align-time", _) => changes::align_time(parser, own),
+        ("skip", _) => changes::skip(parser, own),
         ("backup", _) => backup::backup(parser, own, &kind),
         ("sql", Some(_)) => sql::sql(parser, own),
         ("log", Some(tools)) => statements::log(parser, tools),

@@ -19,8 +19,8 @@ usage: quorate status [FLAGS]
 
 Shows each node of --connect and then the other members, why each is not ready, and its warnings. LEVEL
 is the feature level of the cluster, and BUILD the highest level that the node's build has. PANICS counts
-the commands that the node has voided since its start, which 'quorate log --voided' shows. MIGRATION is
-the highest version that its database had run a moment ago.
+the panics of commands at the node since its start; see 'quorate log --voided'. MIGRATION is the highest
+version that its database had run a moment ago.
 
 Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, no node knows a leader, or the
 nodes belong to several clusters.

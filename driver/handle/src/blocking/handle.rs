@@ -245,6 +245,8 @@ impl<S: StateMachine> Handle<S> {
         fn snapshot() -> Result<(), CallError>;
         /// Replaces the state of every other member by that of this node, which must lead.
         fn align_states() -> Result<(), CallError>;
+        /// Takes back the command at `index`, which has panicked and stops all writes. This node must lead.
+        fn skip_command(index: u64) -> Result<(), CallError>;
         /// Opens a session for `write_once`.
         fn open_session() -> Result<SessionId, CallError>;
         /// Closes a session.

@@ -172,6 +172,7 @@ async fn carry_out<S: StateMachine, D: Driver>(
         Order::Upgrade => (node.upgrade().await, None),
         Order::Align => (node.align_states().await, None),
         Order::AlignTime => (node.align_time().await, None),
+        Order::Skip(index) => (node.skip_command(index).await, None),
         Order::Transfer(to) if to.is_some() && to == status.raft.as_ref().and_then(|it| it.leader) => {
             // This node may know of an earlier leader, so the transfer is made all the same.
             node.transfer_leadership(to).await?;

@@ -157,29 +157,32 @@ async fn panic_of_a_query_or_an_inspection_fails_only_that_call() {
 }
 
 #[tokio::test]
-async fn panic_of_an_expiry_ends_the_node_and_its_leadership() {
+async fn panic_of_an_expiry_ends_no_node() {
     let site = Site::of(1);
-    let (node, mut role) = (site.start(1), RoleChange { role: Role::Follower, term: 0, leader: None });
-    while role.role != Role::Leader {
-        role = node.next_role(role).await.unwrap();
-    }
+    let node = site.start(1);
     assert_eq!(node.write(Command::Panic).await, Err(CallError::Panicked("the model has a bug".into())));
     _ = node.write(Command::Doom).await;
-    assert_eq!(node.ended().await, Err(Failure::Panicked("the expiry has a bug".into())));
-    let last = node.next_role(role).await.unwrap();
-    assert_eq!((last.role, last.leader, node.next_role(last).await), (Role::Follower, None, None));
+    while node.write(append("a")).await != Err(CallError::Refused(Refused::EntryPanics)) {}
+    let health = node.health().await.unwrap();
+    assert!(!health.is_ready() && health.to_string().contains("the expiry has a bug"), "{health}");
+    node.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn panic_while_a_snapshot_is_written_is_reported_with_its_message() {
     let site = Site::of(1);
-    let node = site.start(1);
+    let (node, mut role) = (site.start(1), RoleChange { role: Role::Follower, term: 0, leader: None });
+    while role.role != Role::Leader {
+        role = node.next_role(role).await.unwrap();
+    }
     node.write(Command::Spoil).await.unwrap();
     // This write causes the snapshot, so the node may end before it replies.
     let _ = node.write(append(&"a".repeat(20_000))).await;
     assert!(
         matches!(node.ended().await, Err(Failure::Panicked(message)) if message.contains("it is spoiled"))
     );
+    let last = node.next_role(role).await.unwrap();
+    assert_eq!((last.role, last.leader, node.next_role(last).await), (Role::Follower, None, None));
 }
 
 #[tokio::test]

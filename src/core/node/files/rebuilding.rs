@@ -46,6 +46,7 @@ impl<S: StateMachine> Files<S> {
                 stored,
                 raft.entries(in_memory, last).cloned().collect(),
                 last,
+                cx.node.supervisor,
             );
             cx.out.start(Work::Rebuild(Box::new(job)));
         }
@@ -58,7 +59,8 @@ impl<S: StateMachine> Files<S> {
         };
         cx.out.is_replica_due = true;
         match job.take() {
-            Ok(state) => member.replica.take_rebuilt(state),
+            Ok(state) => member.replica.take_rebuilt(Ok(state)),
+            Err(RebuildError::Panic(panic)) => member.replica.take_rebuilt(Err(panic)),
             Err(RebuildError::Disk(error)) => cx.out.halt(Fault::Disk(error)),
             Err(RebuildError::File(file)) => {
                 let file = file.map_or("the log".into(), |it| format!("{it}"));

@@ -8,7 +8,9 @@
 //! | `diagnosis.rs` | what follows from those reports |
 //! | `doors.rs` | where the members serve remote clients, according to those reports |
 //! | `majority.rs` | whose lack of memory or space limits all writes |
+//! | `blockage.rs` | what to do about an entry that panics |
 
+mod blockage;
 mod diagnosis;
 mod doors;
 mod majority;
@@ -19,6 +21,7 @@ use core::fmt;
 use crate::node::options::Advice;
 use crate::time::Micros;
 
+pub(super) use self::blockage::describe_blockage;
 pub use self::diagnosis::{Diagnosis, Obstacle};
 pub use self::doors::DoorDirectory;
 pub(super) use self::majority::blocking_member;

@@ -97,6 +97,11 @@ impl Advice {
         )
     }
 
+    /// Says how to take back the command at `index`, which has panicked.
+    pub(in crate::node) fn skipping(self, index: crate::raft::LogIndex) -> String {
+        self.step(format!("skip {index} --yes"), format!("skip_command({index}) at the leader"))
+    }
+
     /// Says how to end the warning of a replay that has given other results.
     pub(in crate::node) fn accepting_results(self) -> String {
         self.by_kind(

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use crate::node::belonging::{self, Lack};
 use crate::node::health::Reports;
+use crate::node::health::describe_blockage;
 use crate::node::{Node, Phase, Vitals};
 use crate::replica::StateMachine;
 
@@ -32,6 +33,7 @@ impl<S: StateMachine> Node<S> {
         own.warnings = self
             .divergence
             .differences(self.scene())
+            .chain(describe_blockage(self.scene()))
             .chain(self.belonging.founding_risk(self.scene()))
             .chain(self.session_shortage())
             .collect();
@@ -76,6 +78,9 @@ impl<S: StateMachine> Node<S> {
             }
             Phase::Running if self.floor.is_below() => {
                 "it has not applied the upgrade of the cluster version yet"
+            }
+            Phase::Running if let Some(blockage) = self.replica().and_then(|it| it.blockage()) => {
+                return Some(format!("the entry at index {} has panicked here", blockage.id.index));
             }
             Phase::Running if self.replica().is_some_and(|it| it.is_state_lost()) => {
                 "it loads its state again, because a command has panicked"
@@ -131,6 +136,7 @@ impl<S: StateMachine> Node<S> {
             .snapshot_trouble(self.scene())
             .into_iter()
             .chain(self.divergence.differences(self.scene()))
+            .chain(describe_blockage(self.scene()))
             .chain(self.belonging.founding_risk(self.scene()));
         let all = all
             .chain(self.belonging.standing().rival_warning())

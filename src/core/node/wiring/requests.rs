@@ -113,10 +113,19 @@ impl<S: StateMachine> Node<S> {
 
     /// Refuses the unreadable writes in the replica's inbox. Holds back the first undecided write and all after it.
     pub(in crate::node) fn check_readers(&mut self, program: Program) {
+        let is_split = self.divergence.is_split() && !planted!("split-cluster-takes-writes");
+        let is_blocked = self.replica().is_some_and(|it| it.has_stopped_writes());
+        let refusal = |request: &Request| {
+            if is_split && request.needs_state() {
+                Some(Refused::Split)
+            } else {
+                is_blocked.then_some(Refused::EntryPanics)
+            }
+        };
         let mut holds = false;
         for write in self.readers.screen_writes(
             program,
-            self.divergence.is_split(),
+            refusal,
             |tag| self.requests.is_delegated(tag),
             &mut lend!(self),
         ) {

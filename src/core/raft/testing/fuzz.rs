@@ -256,8 +256,15 @@ impl Bench {
                 Message::Sleep { term, round, last, time: source.near(self.now.wall)? }
             }
             19 => Message::Asleep { term, round: source.near(2)?, wall: source.near(self.now.wall)? },
-            // Two messages share a number, because another modulus would change the meaning of the whole corpus.
-            20 if kind < 128 => Message::Takeover { term },
+            // These messages share a number, because another modulus would change the meaning of the whole corpus.
+            20 if kind < 64 => Message::Takeover { term },
+            20 if kind < 96 => Message::Inquiry { term, about: source.near(status.term)? },
+            20 if kind < 128 => Message::InquiryReply {
+                term,
+                cleared: source.near(status.term)?,
+                commit: source.near(status.commit)?,
+            },
+            20 if kind < 192 => Message::SnapshotRequest { term, index: source.near(status.commit)? },
             20 => Message::Retiring { term },
             _ => {
                 let snapshot = self.snapshot(source, status)?.id;

@@ -28,7 +28,7 @@ census! { EVENTS, event_name, Event:
 census! { MESSAGES, message_name, Message:
     PreVote PreVoteReply Vote VoteReply VoteGranted Append AppendAccepted AppendRejected Heartbeat TimedHeartbeat
     HeartbeatReply Lease LeaseGranted TimeoutNow ReadIndex ReadIndexReply TimedReadIndexReply SnapshotChunk
-    SnapshotReply Sleep Asleep Takeover Retiring
+    SnapshotReply Sleep Asleep Takeover Retiring Inquiry InquiryReply SnapshotRequest
 }
 
 #[test]

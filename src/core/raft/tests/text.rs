@@ -58,6 +58,11 @@ pub(super) fn message(message: &Message) -> String {
         Message::Asleep { round, .. } => format!("Asleep@{term} #{round}"),
         Message::Takeover { .. } => format!("Takeover@{term}"),
         Message::Retiring { .. } => format!("Retiring@{term}"),
+        Message::Inquiry { about, .. } => format!("Inquiry@{term} about {about}"),
+        Message::InquiryReply { cleared, commit, .. } => {
+            format!("InquiryReply@{term} cleared {cleared} commit {commit}")
+        }
+        Message::SnapshotRequest { index, .. } => format!("SnapshotRequest@{term} index {index}"),
         Message::Lease { round, length, .. } => format!("Lease@{term} #{round} for {length}"),
         Message::LeaseGranted { round, .. } => format!("LeaseGranted@{term} #{round}"),
         Message::VoteReply { granted, .. } => format!("VoteReply@{term} {}", yes(*granted)),

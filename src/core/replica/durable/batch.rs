@@ -68,8 +68,6 @@ pub(crate) struct Batch<S> {
     pub(super) entries: Vec<Entry>,
     /// What the batch does in place of applying its entries.
     pub(super) stage: Option<Stage>,
-    /// The index from which the entries are on trial.
-    pub(super) first_on_trial: LogIndex,
     pub(super) ending: Ending,
     /// The index at which a view for a fingerprint is due. The entries end there at the latest.
     pub(super) sample_at: Option<LogIndex>,
@@ -118,7 +116,6 @@ impl<S: StateMachine> Batch<S> {
             room: 0,
             entries,
             stage: None,
-            first_on_trial: LogIndex::MAX,
             ending: Ending::Nothing,
             sample_at: None,
             results: Results::default(),
@@ -217,8 +214,7 @@ impl<S: StateMachine> Batch<S> {
             if let Some(shared) = &shared {
                 shared.refuse_growth(!self.machine.catalog.get(Catalog::LACKS_SPACE).is_empty());
             }
-            let judge = self.supervisor.filter(|_| entry.id.index >= self.first_on_trial);
-            let effect = match self.machine.try_entry(judge, entry, true, &mut replies.buffer) {
+            let effect = match self.machine.try_entry(self.supervisor, entry, true, &mut replies.buffer) {
                 Ok(effect) => effect.map_err(Failure::Entry)?,
                 Err(panic) => return self.roll_back(panic),
             };

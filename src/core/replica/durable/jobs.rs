@@ -230,7 +230,6 @@ impl<S: StateMachine> Replica<S> {
             wall,
             in_chunks,
             supervisor,
-            first_on_trial: self.raft.first_on_trial(),
             visits,
             readers,
             room: room.unwrap_or(0),

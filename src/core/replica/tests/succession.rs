@@ -86,7 +86,8 @@ fn replica_goes_on_with_the_check_and_the_log_growth_of_its_replay() {
     let (log, mut replay) = (founded(&[1], &[]), Replay::<Shelf>::new(None, None).unwrap());
     replay.apply(&log.entries).unwrap();
     let configuration = configuration(&[1], &[]);
-    let replayed = Replayed { replay, configuration, bytes: 500, recheck: unfinished_check() };
+    let replayed =
+        Replayed { replay, configuration, bytes: 500, nanos: 0, panic: None, recheck: unfinished_check() };
     let config = Config { snapshot_log_bytes: Some(500), ..config(1) };
     let replica =
         Replica::resume(config, Recovered { entries: Entries::empty(), ..log }, replayed, START).unwrap();

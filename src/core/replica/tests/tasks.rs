@@ -89,7 +89,7 @@ fn heavy_entries_make_a_snapshot_due_after_ten_seconds_and_the_time_to_save_it()
         node.settle();
         node.now += time;
         node.finish_task();
-        assert_eq!((node.saved(), node.heavy.unsaved), (saved, if saved == 0 { time } else { 0 }));
+        assert_eq!(node.saved(), saved);
     }
 }
 

@@ -110,7 +110,6 @@ fn remote_callers_of_a_slow_disk_share_each_fsync() {
 /// are dropped by their callers. Returns the number of acknowledged writes.
 fn run(seed: u64) -> usize {
     let mut world = World::random(seed);
-    world.fatal_panics = Some(0);
     world.add_cluster(3, if seed % 4 == 3 { Build::Database } else { Build::Model });
     world.form();
     world.hosts[0].watch();
@@ -136,8 +135,10 @@ fn run(seed: u64) -> usize {
         let pause = world.rng.below(3 * SECOND);
         world.run_for(pause);
     }
-    // A leader that fails during a trial can let a panicking command commit, which only a fixed build gets past.
+    // A leader that fails during a trial leaves its command to an operator or to a fixed build.
     IS_FIXED.set(true);
+    world.heal();
+    world.run_for(50 * SECOND);
     world.judge();
     world.calls.all.iter().filter(|it| matches!(it.op, Op::Write(_)) && is_done(it)).count()
 }

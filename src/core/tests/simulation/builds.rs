@@ -65,8 +65,8 @@ impl World {
     }
 
     pub fn leader(&mut self) -> usize {
-        self.run_until(|it| (0..3).any(|host| it.leads(host)));
-        (0..3).find(|host| self.leads(*host)).expect("a leader")
+        self.run_until(|it| (0..it.hosts.len()).any(|host| it.leads(host)));
+        (0..self.hosts.len()).find(|host| self.leads(*host)).expect("a leader")
     }
 
     fn unreadable(&mut self, host: usize) -> String {

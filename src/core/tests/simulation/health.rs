@@ -124,16 +124,6 @@ fn leader_whose_database_is_held_by_an_inspection_hands_over() {
     assert!(completes_a_write(&mut world, (leader + 1) % 3));
 }
 
-#[test]
-fn command_that_is_slow_everywhere_moves_the_leadership_only_once() {
-    // The followers begin the command only when the leader hands over, and then decline any further transfer.
-    let (mut world, [leader, ..]) = ready(100);
-    let before = world.node(leader).role().term;
-    world.call(leader, Op::Write(8 * SECOND));
-    world.judge();
-    assert!(world.processes().all(|it| it.role().term == before + 1) && world.calls.all.iter().all(is_done));
-}
-
 fn delete_files(world: &mut World) {
     for host in &mut world.hosts {
         for (file, _) in host.drive.disk.list() {

@@ -261,7 +261,14 @@ impl<S: StateMachine> Startup<S> {
             Ok(replay) => {
                 let last = recovered.entries.last_id().map_or(skipped.last, |it| it.index);
                 let recheck = recheck(Range { after: replay.applied().index, last });
-                let job = Reapply::new(skipped, replay, configuration, recheck, cx.node.memory_budget);
+                let job = Reapply::new(
+                    skipped,
+                    replay,
+                    configuration,
+                    recheck,
+                    cx.node.memory_budget,
+                    cx.node.supervisor,
+                );
                 cx.out.start(Work::Reapply(job))
             }
             Err(error) => cx.out.halt(Fault::Directory(error.to_string())),

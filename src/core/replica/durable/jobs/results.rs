@@ -125,10 +125,10 @@ impl<S: StateMachine> Replica<S> {
         let Batch { mut machine, ending, results, .. } = batch;
         let Some((panic, rollback)) = results.panic else { return };
         machine.journal = None;
-        let (index, digest) = (panic.index, self.digest());
+        let (index, digest) = (panic.id.index, self.digest());
         // The stand-in has the position and the sessions from before the batch.
         let mut before = self.regain(machine);
-        self.take_back(*panic);
+        self.fail_entry(*panic);
         mem::swap(&mut before.state, &mut self.machine.state);
         self.machine = before;
         self.journal.collect(&mut self.machine);
@@ -143,7 +143,7 @@ impl<S: StateMachine> Replica<S> {
                 on_disk.place = Place::Outdated(database);
             }
             self.heavy.loan.iter_mut().for_each(|loan| loan.digest = digest);
-            self.note_loss(index, Some(error.to_string()));
+            self.note_loss(index - 1, Some(error.to_string()));
         }
     }
 

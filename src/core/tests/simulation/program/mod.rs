@@ -90,6 +90,7 @@ impl Command {
 }
 
 fn panic_as_asked() -> ! {
+    spend(PANIC_COST.get());
     panic::resume_unwind(Box::new(String::from(AS_ASKED)))
 }
 
@@ -191,6 +192,10 @@ std::thread_local! {
     /// The time that the user's code has taken at all nodes together.
     static SPENT: Cell<Micros> = const { Cell::new(0) };
     pub static CLONE_COST: Cell<Micros> = const { Cell::new(0) };
+    /// The time that the hook of a panic takes.
+    pub static PANIC_COST: Cell<Micros> = const { Cell::new(0) };
+    /// Whether a model's `expire` panics.
+    pub static EXPIRY_PANICS: Cell<bool> = const { Cell::new(false) };
     /// Whether a model forgets its last digits 100 ms after its last write.
     pub static EXPIRES: Cell<bool> = const { Cell::new(false) };
     /// The build whose code runs. A type for each build would compile the whole node again.
@@ -212,6 +217,8 @@ pub const SUPERVISOR: Supervisor = Supervisor::new(|work| catch(work).is_none().
 pub fn reset() {
     SPENT.set(0);
     CLONE_COST.set(0);
+    PANIC_COST.set(0);
+    EXPIRY_PANICS.set(false);
     EXPIRES.set(false);
     IS_FIXED.set(false);
     SETS.set(0);

@@ -120,6 +120,9 @@ where
 
     fn expire(&mut self, _: Context) {
         self.last_digits.clear();
+        if super::EXPIRY_PANICS.get() {
+            panic_as_asked();
+        }
     }
 }
 

@@ -54,8 +54,6 @@ pub struct World {
     pub has_small_files: bool,
     /// Whether nodes may warn that their states differ. Otherwise that fails the test.
     pub may_differ: bool,
-    /// The number of processes that a panic has ended. Without a number, that fails the test.
-    pub fatal_panics: Option<u64>,
     /// Whether each start of a node gets the same random number, which is a mistake of its driver.
     pub repeats_random: bool,
     pub max_sessions: Option<usize>,
@@ -83,7 +81,6 @@ impl World {
             remote: Remote::default(),
             has_small_files: false,
             may_differ: false,
-            fatal_panics: None,
             repeats_random: false,
             max_sessions: None,
             session_ttl_ms: None,
@@ -295,10 +292,9 @@ impl World {
                 if times[host][0] <= self.now {
                     let Host { process, drive, clock, .. } = &mut self.hosts[host];
                     let (process, reading) = (process.as_mut().expect("the node runs"), clock.read(self.now));
-                    match program::catch(|| process.work(self.now, reading, drive, &mut self.rng)) {
-                        Some(Some(output)) => self.perform(host, output, false),
-                        Some(None) => {}
-                        None => self.end_by_panic(host),
+                    let worked = program::catch(|| process.work(self.now, reading, drive, &mut self.rng));
+                    if let Some(output) = worked.expect("no panic may end a node") {
+                        self.perform(host, output, false);
                     }
                 } else {
                     self.step(host);
@@ -311,7 +307,7 @@ impl World {
     fn step(&mut self, host: usize) {
         let Host { process: Some(process), clock, busy_until, .. } = &mut self.hosts[host] else { return };
         let stepped = program::catch(|| process.step(self.now, clock.read(self.now), &mut self.rng));
-        let Some((end, outputs)) = stepped else { return self.end_by_panic(host) };
+        let (end, outputs) = stepped.expect("no panic may end a node");
         *busy_until = end;
         self.silent_steps = if outputs.is_empty() { self.silent_steps + 1 } else { 0 };
         assert!(self.silent_steps < 1_000, "host {host} asks for step after step, and does nothing");
@@ -366,13 +362,6 @@ impl World {
             Output::Ended(Ok(())) => self.kill(host),
             Output::Ended(Err(fault)) => self.halt(host, fault),
         }
-    }
-
-    fn end_by_panic(&mut self, host: usize) {
-        self.log(host, "ends by a panic");
-        *self.fatal_panics.as_mut().expect("no panic may end a node") += 1;
-        self.kill(host);
-        self.end_lost_calls(host);
     }
 
     fn halt(&mut self, host: usize, fault: Fault) {

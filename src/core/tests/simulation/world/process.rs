@@ -41,6 +41,7 @@ pub enum Ask {
     Snapshot,
     AlignStates,
     AlignTime,
+    Skip(u64),
 }
 
 /// The input that gets no `Output::Done`.
@@ -192,6 +193,7 @@ impl<S: State> Process for Running<S> {
             Ask::Snapshot => self.machine.snapshot(tag),
             Ask::AlignStates => self.machine.align_states(tag),
             Ask::AlignTime => self.machine.align_time(tag),
+            Ask::Skip(index) => self.machine.skip_command(tag, index),
         }
     }
 
