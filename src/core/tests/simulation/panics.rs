@@ -8,7 +8,7 @@ use quorate_core::replica::{Refused, Request};
 use crate::calls::Op;
 use crate::cases::{check, is_done};
 use crate::faults::Fault;
-use crate::program::{Bug, Build, EXPIRES, EXPIRY_PANICS, IS_FIXED, PANIC_COST};
+use crate::program::{Bug, Build, EXPIRES, EXPIRY_PANICS, IS_FIXED, PANIC_COST, SPOILS_DEADLINE};
 use crate::random::seeds;
 use crate::world::{Ask, Input, World};
 use crate::{MS, SECOND};
@@ -123,7 +123,7 @@ fn leader_whose_state_is_slow_to_rebuild_hands_over_and_its_writes_go_on() {
 
 #[test]
 fn transfer_and_stop_wait_for_the_trial() {
-    check(&["transfer-overtakes-a-trial", "slow-trial-is-abandoned"], || {
+    check(&["transfer-overtakes-a-trial"], || {
         for (build, time) in [(Build::Model, 50 * MS), (Build::Model, SECOND), (Build::Database, SECOND)] {
             for (count, stops) in [(3, false), (3, true), (1, true)] {
                 let mut world = World::of(count, build, false);
@@ -159,7 +159,9 @@ fn command_fails_alone_although_its_panic_outlasts_the_leadership() {
             let mut world = World::of(count, Build::Model, false);
             PANIC_COST.set(time);
             // Such commands have been quick, so the leader runs the next one within a step, and sends no heartbeat.
-            world.try_call(0, Op::Write(0)).expect("it runs");
+            IS_FIXED.set(true);
+            world.try_call(0, DOOMED).expect("it runs");
+            IS_FIXED.set(false);
             let doomed = world.call(0, DOOMED);
             world.finish_calls();
             assert!(world.has_panicked(doomed) && world.panics() <= 2, "{}", world.report());
@@ -170,7 +172,7 @@ fn command_fails_alone_although_its_panic_outlasts_the_leadership() {
 
 #[test]
 fn leader_stays_while_it_tries_a_long_command() {
-    check(&["slow-trial-moves-the-leadership"], || {
+    check(&["slow-trial-moves-the-leadership", "slow-trial-is-abandoned"], || {
         let mut world = World::of(3, Build::Model, false);
         let leader = world.leader();
         world.try_call(leader, Op::Write(50 * MS)).expect("it runs");
@@ -178,6 +180,7 @@ fn leader_stays_while_it_tries_a_long_command() {
         world.call(leader, Op::Write(8 * SECOND));
         world.run_for(7 * SECOND);
         assert_eq!(world.terms(), before);
+        world.finish_order(leader, Ask::Call(Call::Other(Request::Transfer(None)))).expect("it waits");
         world.judge();
     });
 }
@@ -244,7 +247,7 @@ fn acknowledged_command_is_never_skipped_although_it_panics_at_every_replay() {
     check(&["long-replay-is-unguarded"], || {
         // With small files, a job replays the beginning of the log before the node starts.
         for (count, has_small_files, writes) in
-            [(3, false, 0), (1, false, 0), (3, false, 1), (1, false, 1), (3, true, 9)]
+            [(3, false, 0), (1, false, 0), (3, false, 1), (1, false, 1), (3, true, 30), (1, true, 30)]
         {
             let mut world = World::of(count, Build::Model, has_small_files);
             IS_FIXED.set(true);
@@ -263,6 +266,18 @@ fn acknowledged_command_is_never_skipped_although_it_panics_at_every_replay() {
             world.run_for(50 * SECOND);
             world.judge();
         }
+    });
+}
+
+#[test]
+fn command_after_which_the_next_deadline_panics_fails_alone() {
+    check(&["next-deadline-is-unguarded"], || {
+        let mut world = World::of(3, Build::Model, false);
+        let doomed = world.call(0, Op::Write(0));
+        SPOILS_DEADLINE.set(Some(doomed));
+        world.finish_calls();
+        assert!(world.has_panicked(doomed));
+        world.judge();
     });
 }
 

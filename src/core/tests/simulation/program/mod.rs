@@ -194,6 +194,8 @@ std::thread_local! {
     pub static CLONE_COST: Cell<Micros> = const { Cell::new(0) };
     /// The time that the hook of a panic takes.
     pub static PANIC_COST: Cell<Micros> = const { Cell::new(0) };
+    /// The write after which a model's `next_deadline` panics.
+    pub static SPOILS_DEADLINE: Cell<Option<usize>> = const { Cell::new(None) };
     /// Whether a model's `expire` panics.
     pub static EXPIRY_PANICS: Cell<bool> = const { Cell::new(false) };
     /// Whether a model forgets its last digits 100 ms after its last write.
@@ -218,6 +220,7 @@ pub fn reset() {
     SPENT.set(0);
     CLONE_COST.set(0);
     PANIC_COST.set(0);
+    SPOILS_DEADLINE.set(None);
     EXPIRY_PANICS.set(false);
     EXPIRES.set(false);
     IS_FIXED.set(false);

@@ -115,6 +115,9 @@ where
     }
 
     fn next_deadline(&self) -> Option<Millis> {
+        if super::SPOILS_DEADLINE.get().is_some_and(|id| self.writes.contains_key(&id)) {
+            panic_as_asked();
+        }
         (EXPIRES.get() && !self.last_digits.is_empty()).then_some(self.progress.unix_ms + 100)
     }
 
