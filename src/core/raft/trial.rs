@@ -111,7 +111,9 @@ impl Raft {
     /// would run the command again, and could take it back only while this process lives.
     pub(crate) fn awaits_trial(&self) -> bool {
         planted!("slow-trial-is-abandoned" => return false);
-        self.will_try(self.agreed())
+        // A former leader at which the entry has failed stays for its successor's inquiry.
+        let failed = self.trials.failure.as_ref().filter(|_| !planted!("stop-abandons-an-inquiry"));
+        self.will_try(failed.map_or(self.agreed(), |it| it.index))
     }
 
     /// Returns whether the entry at `index` is on trial, and the embedder's state is going to get to it.

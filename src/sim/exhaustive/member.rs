@@ -169,14 +169,7 @@ impl Member {
             Message::Heartbeat { .. } | Message::TimedHeartbeat { .. } | Message::Sleep { .. }
         )
         .then_some(message.term());
-        let is_inquiry_reply = matches!(message, Message::InquiryReply { .. });
-        let before = self.raft.status();
         let mut effects = self.step([Event::Receive { from, message }]);
-        if is_inquiry_reply && before.role == Role::Leader {
-            let after = self.raft.status();
-            effects.reached.extend((after.role == Role::Candidate).then_some("inquiry clears a command"));
-            effects.reached.extend((after.commit > before.commit).then_some("inquiry finds a commit"));
-        }
         let confirms_another = |sent: &Flight| match sent.message {
             Message::HeartbeatReply { term, round: 1.., .. } => beat.is_some_and(|beat| beat != term),
             _ => false,
@@ -310,9 +303,14 @@ impl Member {
         if self.holds_trials {
             self.raft.hold_trials();
         }
-        let mut effects = Effects::default();
+        let (mut effects, events) = (Effects::default(), Vec::from_iter(events));
+        let is_inquiry_reply =
+            matches!(events[..], [Event::Receive { message: Message::InquiryReply { .. }, .. }]);
         self.step_core(events, &mut effects);
         let after = self.raft.status();
+        if self.holds_trials && before.role == Role::Leader {
+            self.judge_trials(&before, &after, is_inquiry_reply, &mut effects);
+        }
         self.judge(&before, &after, &mut effects);
         note(&before, &after, &mut effects);
         match (was_asleep, self.raft.is_asleep(), before.role) {
@@ -321,6 +319,21 @@ impl Member {
             _ => {}
         }
         effects
+    }
+
+    /// Checks a step of a leader. A command that passes its trial is committed between two steps, so a step may commit a
+    /// command only at the word of a peer.
+    fn judge_trials(&self, before: &Status, after: &Status, is_inquiry_reply: bool, effects: &mut Effects) {
+        let mut committed = self.raft.entries(before.commit + 1, after.commit);
+        let has_command = committed.any(|it| it.kind == EntryKind::Command && it.data != "void");
+        match (is_inquiry_reply, after.role) {
+            (true, Role::Candidate) => effects.reached.push("inquiry clears a command"),
+            (true, Role::Leader) if has_command => effects.reached.push("inquiry finds a commit"),
+            (false, Role::Leader) if has_command => {
+                effects.break_with(format!("trials: n{} commits a command that no node has run", self.id));
+            }
+            _ => {}
+        }
     }
 
     fn step_core(&mut self, events: impl IntoIterator<Item = Event>, effects: &mut Effects) {

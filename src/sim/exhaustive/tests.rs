@@ -364,6 +364,7 @@ fn panics_break_no_invariant_in_five_million_states() {
 fn model_checker_finds_a_violation_without_each_rule_of_trials() {
     for (name, bounds) in [
         ("commit-precedes-the-trial", trials(2, 0, NONE)),
+        ("inherited-entry-gets-no-trial", trials(2, 0, Budget { timeouts: 1, ..NONE })),
         ("inherited-entry-is-cut-unasked", trials(2, 0, Budget { timeouts: 1, ..NONE })),
         ("term-is-cleared-during-a-trial", trials(2, 0, Budget { timeouts: 1, ..NONE })),
         ("inquiry-ignores-a-commit", trials(2, 0, Budget { timeouts: 1, ..NONE })),

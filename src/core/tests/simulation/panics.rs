@@ -152,21 +152,41 @@ fn transfer_and_stop_wait_for_the_trial() {
     });
 }
 
+/// Returns a world whose leader will run the next command that panics within a step, and send no heartbeat for `time`.
+fn with_slow_panics(count: usize, time: u64) -> World {
+    let mut world = World::of(count, Build::Model, false);
+    PANIC_COST.set(time);
+    // The nodes learn that such commands are quick.
+    for op in [Op::Write(0), Op::RiskyWrite(Bug::State)] {
+        world.try_call(0, op).expect("it runs");
+    }
+    world
+}
+
 #[test]
 fn command_fails_alone_although_its_panic_outlasts_the_leadership() {
     check(&["inherited-entry-gets-no-trial"], || {
         for (count, time) in [(3, SECOND), (3, 2 * SECOND), (5, 2 * SECOND), (2, SECOND), (1, SECOND)] {
-            let mut world = World::of(count, Build::Model, false);
-            PANIC_COST.set(time);
-            // Such commands have been quick, so the leader runs the next one within a step, and sends no heartbeat.
-            IS_FIXED.set(true);
-            world.try_call(0, DOOMED).expect("it runs");
-            IS_FIXED.set(false);
+            let mut world = with_slow_panics(count, time);
             let doomed = world.call(0, DOOMED);
             world.finish_calls();
             assert!(world.has_panicked(doomed) && world.panics() <= 2, "{}", world.report());
             world.judge();
         }
+    });
+}
+
+#[test]
+fn former_leader_stops_only_once_its_successor_has_asked_about_the_panic() {
+    check(&["stop-abandons-an-inquiry"], || {
+        let mut world = with_slow_panics(3, 2 * SECOND);
+        let leader = world.leader();
+        let doomed = world.call((leader + 1) % 3, DOOMED);
+        world.run_for(100 * MS);
+        world.hosts[leader].tell(Input::Stop);
+        world.finish_calls();
+        assert!(world.has_panicked(doomed), "{}", world.report());
+        world.judge();
     });
 }
 
@@ -273,7 +293,8 @@ fn acknowledged_command_is_never_skipped_although_it_panics_at_every_replay() {
 fn command_after_which_the_next_deadline_panics_fails_alone() {
     check(&["next-deadline-is-unguarded"], || {
         let mut world = World::of(3, Build::Model, false);
-        let doomed = world.call(0, Op::Write(0));
+        IS_FIXED.set(true);
+        let doomed = world.call(0, DOOMED);
         SPOILS_DEADLINE.set(Some(doomed));
         world.finish_calls();
         assert!(world.has_panicked(doomed));
