@@ -257,7 +257,8 @@ fn refusal(refused: Refused) -> &'static str {
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
         Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",
-        _ => "ERR the command was refused; nothing was done",
+        // Only an embedded node survives a panic.
+        Refused::EntryPanics | _ => "ERR the command was refused; nothing was done",
     }
 }
 

@@ -183,6 +183,7 @@ fn former_leader_stops_only_once_its_successor_has_asked_about_the_panic() {
         let leader = world.leader();
         let doomed = world.call((leader + 1) % 3, DOOMED);
         world.run_for(100 * MS);
+        PANIC_COST.set(4 * SECOND);
         world.hosts[leader].tell(Input::Stop);
         world.finish_calls();
         assert!(world.has_panicked(doomed), "{}", world.report());
