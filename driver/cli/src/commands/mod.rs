@@ -38,28 +38,28 @@ use crate::shell::{self, Failure};
 
 const HELP: &str = "\
 Through the doors of running nodes:
-  init      found a new cluster, once
-  status    show the state of each node
-  health    test whether a node is ready, or can stop
-  member    list, add, promote, move or remove a node
-  transfer  make another node the leader
-  upgrade   enable the commands of a new build after all nodes have it
-  align     replace the states of all nodes by that of one node
+  init        found a new cluster, once
+  status      show the state of each node
+  health      test whether a node is ready, or can stop
+  member      list, add, promote, move or remove a node
+  transfer    make another node the leader
+  upgrade     enable the commands of a new build after all nodes have it
+  align       replace the states of all nodes by that of one node
   align-time  set the cluster's time back to that of its clocks
-  skip      take back a command that has panicked and stops all writes
-  backup    save a backup
+  skip        take back a command that has panicked and stops all writes
+  backup      save a backup
 
 On files:
-  log       show the commands in a copy of a node's directory
-  verify    check a backup, or whether this build repeats a node's history
-  restore   make the first node of a new cluster from a backup
-  recover   make it from the directories of stopped nodes, or undo recent writes
+  log         show the commands in a copy of a node's directory
+  verify      check a backup, or whether this build repeats a node's history
+  restore     make the first node of a new cluster from a backup
+  recover     make it from the directories of stopped nodes, or undo recent writes
 ";
 
 const DATABASE_HELP: &str = "
 For SQLite:
-  sql       query or correct the rows, through a door
-  import    make the first node of a new cluster from an ordinary SQLite file
+  sql         query or correct the rows, through a door
+  import      make the first node of a new cluster from an ordinary SQLite file
 ";
 
 /// Runs the subcommand that the program's first argument names, and exits the process. Returns at once if that argument is none

@@ -3,7 +3,7 @@ use crate::raft::NodeId;
 use crate::remote::admin::Conversation;
 use crate::replica::{Key, Request};
 
-fn all_orders() -> [Order; 14] {
+fn all_orders() -> [Order; 15] {
     use Order::*;
     let id = NodeId(2);
     [
@@ -18,6 +18,7 @@ fn all_orders() -> [Order; 14] {
         Transfer(None),
         Upgrade,
         Align,
+        AlignTime,
         Skip(7),
         Backup { is_stale: true },
         More,
