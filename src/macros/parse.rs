@@ -16,8 +16,8 @@ use crate::sqlite::App;
 /// remove a member of the cluster. A test compares this list with the drivers' sources.
 pub(crate) const TAKEN: &str = "add_learner align_states align_time as_async backup backup_local call change_members clone \
     close close_session ended found health id inspect inspect_local leave metrics next_role open_session promote read \
-    read_local reader remove role set_priority shutdown snapshot status transfer_leadership upgrade warnings watch write \
-    write_once write_until_known";
+    read_local reader remove role set_priority shutdown skip_command snapshot status transfer_leadership upgrade warnings \
+    watch write write_once write_until_known";
 
 /// The methods that belong to `Model`, each with its number of arguments and its signature.
 const HOOKS: [(&str, usize, &str); 5] = [

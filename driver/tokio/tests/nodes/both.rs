@@ -161,10 +161,10 @@ async fn panic_of_an_expiry_ends_no_node() {
     let site = Site::of(1);
     let node = site.start(1);
     assert_eq!(node.write(Command::Panic).await, Err(CallError::Panicked("the model has a bug".into())));
-    _ = node.write(Command::Doom).await;
-    while node.write(append("a")).await != Err(CallError::Refused(Refused::EntryPanics)) {}
-    let health = node.health().await.unwrap();
-    assert!(!health.is_ready() && health.to_string().contains("the expiry has a bug"), "{health}");
+    node.write(Command::Doom).await.unwrap();
+    while !node.health().await.unwrap().to_string().contains("the expiry has a bug") {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
     node.shutdown().await.unwrap();
 }
 

@@ -156,6 +156,16 @@ async fn command_that_was_taken_back_is_shown_and_its_session_keeps_the_error() 
     assert_eq!(changes(&mut history).len(), 1);
 }
 
+/// Waits until `node` warns of an entry that it cannot apply, and returns that warning.
+async fn blockage(node: &Handle<Typed<Bank>>) -> String {
+    loop {
+        if let Some(warning) = node.warnings().await.unwrap().into_iter().find(|it| it.contains("bad luck")) {
+            return warning;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+}
+
 #[tokio::test]
 async fn committed_command_that_panics_is_named_and_a_cluster_from_just_before_it_has_every_write() {
     let root = tempdir().unwrap();
@@ -166,24 +176,24 @@ async fn committed_command_that_panics_is_named_and_a_cluster_from_just_before_i
     node.write(Order::Gamble).await.unwrap();
     // The node runs the committed command again when it rebuilds its state.
     assert!(node.write(Order::Split(0)).await.is_err());
-    let failure = node.ended().await.unwrap_err();
-    node.shutdown().await.unwrap_err();
+    let failure = blockage(&node).await;
+    node.shutdown().await.unwrap();
     let restarted = start(&old, None);
-    assert_eq!(restarted.ended().await.unwrap_err().to_string(), failure.to_string());
-    restarted.shutdown().await.unwrap_err();
+    assert_eq!(blockage(&restarted).await, failure);
+    restarted.shutdown().await.unwrap();
     let refusal = Recovery::<Typed<Bank>>::read([&old]).unwrap_err();
 
     let mut history = Past::open([&old]).unwrap();
     history.next_change().unwrap();
     let error = history.next_change().unwrap_err();
     let HistoryError::Panicked { context, .. } = &error else { panic!("{error}") };
-    for text in [failure.to_string(), refusal.to_string(), error.to_string()] {
+    for text in [failure.clone(), refusal.to_string(), error.to_string()] {
         assert!(
             text.contains("bad luck") && text.contains(&format!("entry at index {}", context.index)),
             "{text}"
         );
     }
-    assert!(error.to_string().contains("Gamble") && !failure.to_string().contains("Gamble"));
+    assert!(error.to_string().contains("Gamble") && failure.contains("is never skipped"));
     assert_eq!((history.index() + 1, history.state().coins), (context.index, 100));
     assert_eq!(history.next_command().unwrap(), Some(Order::Gamble));
     assert_eq!(history.into_recovery().found(&new, 1, 1).unwrap().loss, Loss::Known);

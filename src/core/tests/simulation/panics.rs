@@ -45,6 +45,14 @@ impl World {
         Some(self.finish_order(leader, Ask::Skip(index)).map(drop))
     }
 
+    /// Stops each node and starts it again. A node that waits for its state must still stop soon.
+    fn stop_and_start_all(&mut self) {
+        self.hosts.iter_mut().for_each(|it| it.tell(Input::Stop));
+        self.run_for(10 * SECOND);
+        assert_eq!(self.processes().count(), 0, "{}", self.report());
+        self.start_all();
+    }
+
     /// Lets the leader run the build without bugs, and returns it.
     fn fix_leader(&mut self) -> usize {
         let host = self.leader();
@@ -283,8 +291,9 @@ fn acknowledged_command_is_never_skipped_although_it_panics_at_every_replay() {
             if writes > 0 {
                 assert_eq!(world.skip_as_advised(), None);
             }
+            world.stop_and_start_all();
             IS_FIXED.set(true);
-            world.run_for(50 * SECOND);
+            world.run_for(10 * SECOND);
             world.judge();
         }
     });
@@ -310,13 +319,15 @@ fn panic_in_expire_stops_the_writes_and_no_process() {
         EXPIRES.set(true);
         EXPIRY_PANICS.set(true);
         world.try_call(0, Op::Write(0)).expect("it runs");
+        world.run_for(SECOND);
+        assert_eq!(world.try_call(0, Op::Write(0)), Err(CallError::Undetermined));
         world.run_for(20 * SECOND);
         assert_eq!(world.try_call(0, Op::Write(0)), STOPPED);
         let leader = world.leader();
         let health = world.node(leader).health().to_string();
         assert!(health.contains("`expire`") && world.skip_as_advised().is_none(), "{health}");
+        world.stop_and_start_all();
         EXPIRY_PANICS.set(false);
-        world.crash(0);
         world.run_for(20 * SECOND);
         world.judge();
     }
