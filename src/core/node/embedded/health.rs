@@ -275,7 +275,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     /// Returns each reason for which a write may fail here, and whether it holds.
-    fn refusals(&self) -> [(&'static str, bool); 6] {
+    fn refusals(&self) -> [(&'static str, bool); 7] {
         let node = &self.node;
         let refuses_growth =
             node.replica().is_some_and(|it| !it.catalog().get(Catalog::LACKS_SPACE).is_empty());
@@ -285,6 +285,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             ("not-migrated", self.migrating.refuses_any()),
             ("doubted", node.scene().is_doubted()),
             ("split", node.divergence.is_split()),
+            ("entry-panics", node.replica().is_some_and(|it| it.has_stopped_writes())),
             ("keys-full", self.refuses_keys()),
         ]
     }
