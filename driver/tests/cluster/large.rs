@@ -78,13 +78,13 @@ fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
             .unwrap()
     };
     let nodes: Vec<Running> = places.iter().map(start).collect();
-    // Waits until all three nodes report that they have been running `REBUILD` for at least `micros`
+    // Waits until the leader, which runs it first, reports that it has been running `REBUILD` for at least `micros`
     // microseconds, and returns the current term.
     let term_after = |micros| {
         let term = || {
             let facts = nodes[0].handle().status().wait().ok()?;
             let busy = facts.process.reports.vitals.values().filter_map(|it| it.busy_with.as_ref());
-            (busy.filter(|(name, time)| name == "REBUILD" && *time >= micros).count() == 3)
+            (busy.filter(|(name, time)| name == "REBUILD" && *time >= micros).count() == 1)
                 .then_some(facts.node.raft?.term)
         };
         poll(term).expect("the nodes name the command")

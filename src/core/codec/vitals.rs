@@ -109,6 +109,9 @@ pub struct Vitals {
     pub(crate) ailment: Option<String>,
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) is_unready: bool,
+    /// Whether the node cannot get past an entry that has panicked.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_blocked: bool,
     /// The members that are silent or not connected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) unheard: Vec<NodeId>,

@@ -493,6 +493,8 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("long-replay-is-unguarded", Node, "a panic early in a long log ends the node at each start", "embedded"),
     bug("next-deadline-is-unguarded", Replica, "a command after which `next_deadline` panics ends all nodes", "embedded"),
     bug("stop-abandons-an-inquiry", Raft, "a planned stop during a slow panic leaves the command to an operator", "embedded"),
+    bug("stored-results-are-no-evidence", Raft, "an operator may skip a command that a stored fingerprint covers", "embedded"),
+    bug("loaded-deadline-is-unguarded", Replica, "a panic of `next_deadline` on a loaded state ends the node", "embedded"),
     bug("slow-trial-moves-the-leadership", Replica, "a long command runs at one leader after the other", "embedded"),
     bug("slow-commands-make-no-snapshot-due", Replica, "a small state takes minutes to load", "embedded"),
     bug("verdict-outlives-its-log", Raft, "a former leader cuts entries that its successor has committed", "leader completeness"),

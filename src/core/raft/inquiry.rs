@@ -73,7 +73,11 @@ impl Raft {
         let has_led = self.trials.led.contains(about) || planted!("any-process-clears-a-term");
         let has_finished = self.applied <= self.commit || planted!("term-is-cleared-during-a-trial");
         let cleared = if has_led && has_finished { about } else { 0 };
-        self.send(from, Message::InquiryReply { term: self.hard.term, cleared, commit: self.commit }, out);
+        self.send(
+            from,
+            Message::InquiryReply { term: self.hard.term, cleared, commit: self.last_passed() },
+            out,
+        );
     }
 
     #[cold]

@@ -259,7 +259,7 @@ pub enum Message {
         term: Term,
         /// The term in question, if the sender has led it and runs no uncommitted entry any more. Otherwise 0.
         cleared: Term,
-        /// The sender's commit index.
+        /// The last index that the sender knows to be committed.
         commit: LogIndex,
     },
     /// Asks the leader for a snapshot, because a committed command has panicked at the sender. Only an embedded node sends

@@ -41,6 +41,8 @@ pub(super) struct Trials {
     is_state_stuck: bool,
     /// The last index that the embedder has run.
     pub(super) ran: LogIndex,
+    /// An index that an earlier process of this node has run. The commit index on its disk may be older.
+    pub(super) ran_before: LogIndex,
     pub(super) led: LedTerms,
     pub(super) failure: Option<Box<Failure>>,
 }
@@ -99,8 +101,19 @@ impl Raft {
     pub(super) fn last_exempt(&self) -> LogIndex {
         let end = self.log.last().index + 1;
         planted!("inherited-entry-gets-no-trial" => return end);
-        let mut inherited = self.log.between(self.commit + 1, LogIndex::MAX - 1);
+        let mut inherited = self.log.between(self.last_passed() + 1, LogIndex::MAX - 1);
         inherited.find(|it| it.kind == EntryKind::Command).map_or(end, |it| it.id.index - 1)
+    }
+
+    /// Reports that an earlier process of this node has run the entries up to `index`, so that they are never taken back.
+    pub(crate) fn recall_passed(&mut self, index: LogIndex) {
+        planted!("stored-results-are-no-evidence" => return);
+        self.trials.ran_before = index;
+    }
+
+    /// Returns the last index of which this node knows that it has passed somewhere.
+    pub(super) fn last_passed(&self) -> LogIndex {
+        self.commit.max(self.trials.ran_before)
     }
 
     pub(crate) const fn set_state_stuck(&mut self, is_stuck: bool) {

@@ -74,6 +74,7 @@ impl<S: StateMachine> Replica<S> {
     /// Goes on with the check of a replay. Call this before the first step.
     pub(crate) fn set_recheck(&mut self, recheck: Recheck) {
         self.samples.due_at = recheck.awaited_state();
+        self.raft.recall_passed(recheck.awaited_state().unwrap_or(0));
         self.recheck = recheck;
         self.follow_doubt();
     }

@@ -73,7 +73,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let proposal = self.pending.fresh_id();
         let time = self.raft.reading(now).map(|(_, stamp)| self.machine.machine_time(stamp.unix_ms));
-        let overdue = self.machine.state.next_deadline().filter(|at| Some(*at) <= time);
+        let overdue = self.next_deadline().filter(|at| Some(*at) <= time);
         let found = overdue.map(|at| (at, self.machine.state.digest()));
         let was_applied = self.tick.appended.is_some_and(|(index, _)| index <= self.machine.applied.index);
         let idle_ticks = if found.is_none() || found != self.tick.found {
@@ -116,23 +116,39 @@ impl<S: StateMachine> Replica<S> {
         self.tick.asked
     }
 
+    /// Returns the state's next deadline. If that panics, as it may for a state that another build has saved, a tick is due
+    /// at once. The tick then panics like any entry (`panics.rs`).
+    #[inline]
+    fn next_deadline(&self) -> Option<Millis> {
+        let is_guarded = self.kind().program.is_some() && !planted!("loaded-deadline-is-unguarded");
+        let Some(supervisor) = self.supervisor().filter(|_| is_guarded) else {
+            return self.machine.state.next_deadline();
+        };
+        let mut deadline = Some(0);
+        supervisor.catch(&mut || deadline = self.machine.state.next_deadline());
+        deadline
+    }
+
     /// Returns the monotonic time at which to propose the next tick.
     ///
     /// Returns `None` if the state needs no tick, or this node is no leader that may propose commands of its
     /// own. Also returns `None` while a tick, a long write or a background task is in progress.
     fn tick_at(&self, now: Now) -> Option<Micros> {
-        let deadline = (!self.is_state_lent()).then(|| self.machine.state.next_deadline())?;
-        // A tick would take the index of the requests that a database rehearses.
-        let idle_until = self.raft.idle_until().filter(|_| !self.rehearsals.is_open());
-        deadline.or(idle_until)?;
+        if self.is_state_lent() || self.leader.is_some_and(|it| it != self.config.raft.id) {
+            return None;
+        }
         let (term, stamp) = self.raft.reading(now).filter(|_| self.may_propose_own_command())?;
         let is_in_progress = |(index, of): (LogIndex, Term)| of == term && index > self.machine.applied.index;
         if self.tick.proposal.is_some()
             || self.tick.appended.is_some_and(is_in_progress)
             || self.has_long_write()
+            || self.is_blocked()
         {
             return None;
         }
+        let deadline = self.next_deadline();
+        // A tick would take the index of the requests that a database rehearses.
+        let idle_until = self.raft.idle_until().filter(|_| !self.rehearsals.is_open());
         let after = |ms: Millis| self.mono.saturating_add(ms.saturating_mul(1_000));
         let for_deadline = deadline.map(|deadline| {
             let shared_at = self.tick.sharing.filter(|(time, _)| deadline > *time).map_or(0, |(_, at)| at);

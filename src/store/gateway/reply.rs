@@ -254,11 +254,14 @@ fn refusal(refused: Refused) -> &'static str {
             "ERR the states of the nodes differ, so the cluster takes no writes; nothing was done. The warnings of the \
              leader say which nodes differ, and what to do"
         }
+        Refused::EntryPanics => {
+            "ERR an entry of the log panics, so the cluster takes no writes; nothing was done. The warnings of the leader \
+             say which entry, and what to do"
+        }
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
         Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",
-        // Only an embedded node survives a panic.
-        Refused::EntryPanics | _ => "ERR the command was refused; nothing was done",
+        _ => "ERR the command was refused; nothing was done",
     }
 }
 

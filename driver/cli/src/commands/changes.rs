@@ -108,9 +108,10 @@ usage: quorate skip INDEX --yes [FLAGS]
 Takes back the command at INDEX of the log, which has panicked and stops all writes. 'quorate health' names
 the index if this is needed.
 
-A leader does this by itself, unless an earlier leader has ended while it ran the command. If the command
+A leader does this by itself, unless an earlier leader has ended before it knew the result. If the command
 has succeeded there, that leader may have acknowledged it and the few commands after it, and they are lost.
-So start a build that can apply the command instead, unless you know that it cannot have succeeded.
+So skip it only if that leader had the build that panics now. If you have just changed the build, start the
+earlier one instead.
 
   --yes                    confirm that the command has never succeeded
 

@@ -162,7 +162,7 @@ async fn panic_of_an_expiry_ends_no_node() {
     let node = site.start(1);
     assert_eq!(node.write(Command::Panic).await, Err(CallError::Panicked("the model has a bug".into())));
     node.write(Command::Doom).await.unwrap();
-    while !node.health().await.unwrap().to_string().contains("the expiry has a bug") {
+    while !node.health().await.unwrap().to_string().contains("because `expire`") {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     node.shutdown().await.unwrap();

@@ -159,7 +159,9 @@ async fn command_that_was_taken_back_is_shown_and_its_session_keeps_the_error() 
 /// Waits until `node` warns of an entry that it cannot apply, and returns that warning.
 async fn blockage(node: &Handle<Typed<Bank>>) -> String {
     loop {
-        if let Some(warning) = node.warnings().await.unwrap().into_iter().find(|it| it.contains("bad luck")) {
+        if let Some(warning) =
+            node.warnings().await.unwrap().into_iter().find(|it| it.contains("has panicked"))
+        {
             return warning;
         }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -187,13 +189,16 @@ async fn committed_command_that_panics_is_named_and_a_cluster_from_just_before_i
     history.next_change().unwrap();
     let error = history.next_change().unwrap_err();
     let HistoryError::Panicked { context, .. } = &error else { panic!("{error}") };
-    for text in [failure.clone(), refusal.to_string(), error.to_string()] {
+    for text in [refusal.to_string(), error.to_string()] {
         assert!(
             text.contains("bad luck") && text.contains(&format!("entry at index {}", context.index)),
             "{text}"
         );
     }
-    assert!(error.to_string().contains("Gamble") && failure.contains("is never skipped"));
+    assert!(
+        error.to_string().contains("Gamble")
+            && failure.contains(&format!("entry at index {},", context.index))
+    );
     assert_eq!((history.index() + 1, history.state().coins), (context.index, 100));
     assert_eq!(history.next_command().unwrap(), Some(Order::Gamble));
     assert_eq!(history.into_recovery().found(&new, 1, 1).unwrap().loss, Loss::Known);

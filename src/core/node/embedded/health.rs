@@ -169,7 +169,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn hindrance(&self) -> Option<&'static str> {
         let replica = self.node.replica().filter(|_| self.node.leader().is_some())?;
         let is_behind = |at: Micros| self.now.mono - at > 2 * INTERVAL && replica.raft().receives_snapshot();
-        if self.migrating.has_failed() {
+        if replica.has_stopped_writes() {
+            // No other node would do better, and this node's refusal gives the reason.
+            None
+        } else if replica.blockage().is_some() {
+            Some("an entry of the log panics at the node; its health says what to do")
+        } else if self.migrating.has_failed() {
             Some("a migration of the node's build has failed; its health says why")
         } else if replica.stall().or(replica.query_stall()).is_some() {
             Some("the node's state is held up by a slow command, query or inspection")

@@ -7,15 +7,17 @@ use alloc::vec::Vec;
 use super::{Action, Embedded, Stage, refusal};
 use crate::clerk::CallError;
 use crate::raft::{LogId, LogIndex};
+use crate::replica::envelope::is_void;
 use crate::replica::{Outcome, Refused, Remedy, StateMachine};
 use crate::time::Micros;
 
-/// An order that waits for the commit of its void.
+/// An order that waits for the end of another attempt at the command, and then for the commit of its void.
 #[derive(Debug)]
 pub(super) struct Skipping<T> {
     tag: T,
     entry: LogId,
     deadline: Micros,
+    has_verdict: bool,
 }
 
 impl<S: StateMachine, T> Embedded<S, T> {
@@ -27,32 +29,34 @@ impl<S: StateMachine, T> Embedded<S, T> {
         } else if self.skipping.is_some() {
             return self.early.push(refusal(tag, Refused::Busy));
         }
-        match self.take_back(index) {
-            Ok(entry) => {
-                let node = &self.node.situation;
-                let deadline = node.now.mono.saturating_add(node.config.request_timeout);
-                self.skipping = Some(Skipping { tag, entry, deadline });
-                self.node.out.warn(format!(
-                    "this leader takes back the command at index {index}, as an operator has ordered"
-                ));
-                self.node.out.is_replica_due = true;
-                self.is_stirred = true;
+        let node = &self.node.situation;
+        let deadline = node.now.mono.saturating_add(node.config.request_timeout);
+        let raft = self.node.replica().map(|it| it.raft()).filter(|it| it.status().commit >= index);
+        let result = if raft.is_some_and(|it| it.entries(index, index).any(is_void)) {
+            Ok(Outcome::Applied(index))
+        } else {
+            match self.command_to_skip(index) {
+                Ok(entry) => {
+                    self.skipping = Some(Skipping { tag, entry, deadline, has_verdict: false });
+                    self.is_stirred = true;
+                    return;
+                }
+                Err(why) => Err(CallError::NotSkipped(why)),
             }
-            Err(why) => self.early.push(Action::Done { tag, result: Err(CallError::NotSkipped(why)) }),
-        }
+        };
+        self.early.push(Action::Done { tag, result });
     }
 
-    fn take_back(&mut self, index: LogIndex) -> Result<LogId, String> {
+    fn command_to_skip(&self, index: LogIndex) -> Result<LogId, String> {
         let node = &self.node.situation;
-        let replica = match (&mut self.node.member, node.leader) {
-            (Some(member), _) if node.leads() => &mut member.replica,
+        let replica = match (self.node.replica(), node.leader) {
+            (Some(replica), _) if node.leads() => replica,
             (_, Some(leader)) => return Err(format!("node {leader} leads; give the order there")),
             (_, None) => return Err("no leader is known; try again".into()),
         };
         let Some(blockage) = replica.blockage().filter(|it| it.id.index == index) else {
             return Err(format!("the leader does not wait at index {index}; see its health"));
         };
-        let entry = blockage.id;
         match blockage.remedy {
             Remedy::Snapshot => Err(format!(
                 "the entry at index {index} is committed, so a node has run it; start a build that can apply it"
@@ -60,15 +64,28 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Remedy::Nothing => Err(format!(
                 "the panic at index {index} is outside any command; start a build that does not panic there"
             )),
-            Remedy::Void(_) if replica.raft_mut().take_back_entry() => Ok(entry),
-            Remedy::Void(_) => Err("the leader is just trying the command again; try again".into()),
+            Remedy::Void(_) => Ok(blockage.id),
         }
     }
 
-    /// Ends the call once its index is committed, or once its time is up.
+    /// Passes the order on to the core, and ends the call once its index is committed or its time is up.
     #[inline]
     pub(super) fn tend_skipping(&mut self, out: &mut Vec<Action<S, T>>) {
-        let Some(Skipping { entry, deadline, .. }) = self.skipping else { return };
+        let Some(order) = &mut self.skipping else { return };
+        if !order.has_verdict
+            && let Some(member) = &mut self.node.member
+            && member.replica.blockage().is_some_and(|it| it.id == order.entry)
+            && member.replica.raft_mut().take_back_entry()
+        {
+            order.has_verdict = true;
+            let index = order.entry.index;
+            self.node.out.warn(format!(
+                "this leader takes back the command at index {index}, as an operator has ordered"
+            ));
+            self.node.out.is_replica_due = true;
+            self.is_stirred = true;
+        }
+        let Skipping { entry, deadline, has_verdict, .. } = *order;
         let raft = self.node.replica().map(|it| it.raft()).filter(|it| it.status().commit >= entry.index);
         let result = match raft {
             Some(raft) if raft.holds(entry) => {
@@ -76,6 +93,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
             }
             Some(raft) if raft.status().first_index <= entry.index => Ok(Outcome::Applied(entry.index)),
             None if self.stage == Stage::Serving && self.node.situation.now.mono < deadline => return,
+            None if !has_verdict => Err(CallError::NotSkipped(
+                "the node is trying the command again, or no longer leads; try again".into(),
+            )),
             Some(_) | None => Err(CallError::Undetermined),
         };
         out.extend(self.skipping.take().map(|it| Action::Done { tag: it.tag, result }));

@@ -285,6 +285,13 @@ impl<'a> Diagnosis<'a> {
         match self.reports.vitals.get(&id) {
             _ if self.vitals().any(|(_, it)| it.lags.contains_key(&id)) => Some("lags"),
             None => Some("has not reported yet"),
+            // A node that is stuck at a panic itself does nothing that such a peer could not do, and needs a new build.
+            Some(it)
+                if it.is_blocked
+                    && self.reports.vitals.get(&self.node.id).is_some_and(|own| own.is_blocked) =>
+            {
+                None
+            }
             Some(it) if it.is_unready || it.leader.is_none() => Some("is not ready"),
             Some(it) if it.is_disk_full || it.lacks_segment => Some("has a full disk"),
             Some(_) => None,

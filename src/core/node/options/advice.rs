@@ -97,9 +97,10 @@ impl Advice {
         )
     }
 
-    /// Says how to take back the command at `index`, which has panicked.
-    pub(in crate::node) fn skipping(self, index: crate::raft::LogIndex) -> String {
-        self.step(format!("skip {index} --yes"), format!("skip_command({index}) at the leader"))
+    /// Says how to take back the command at `index`, which has panicked. The server has no such order.
+    pub(in crate::node) fn skipping(self, index: crate::raft::LogIndex) -> Option<String> {
+        let step = self.step(format!("skip {index} --yes"), format!("skip_command({index}) at the leader"));
+        self.by_kind(None, Some(step))
     }
 
     /// Says how to end the warning of a replay that has given other results.

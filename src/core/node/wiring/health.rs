@@ -41,6 +41,7 @@ impl<S: StateMachine> Node<S> {
         self.files.check_database(&mut own, &mut self.out);
         own.ailment = self.files.ailment(self.scene()).map(|it| it.to_string());
         own.is_unready |= self.why_not_ready().is_some() || self.shutdown.is_draining();
+        own.is_blocked = self.replica().is_some_and(|it| it.blockage().is_some());
         own.is_disk_full = self.files.looks_full(self.scene());
         own.lacks_segment = self.files.lacks_segment(self.scene());
         self.watch.publish_vitals(own, &status, &settled, &mut lend!(self));

@@ -37,11 +37,16 @@ impl World {
         self.processes().map(|it| it.status().counters.panics).sum()
     }
 
+    /// Returns the index that the health of `host` advises to skip.
+    fn advised_index(&self, host: usize) -> Option<u64> {
+        let health = self.node(host).health().to_string();
+        health.split_once("skip_command(")?.1.split_once(')')?.0.parse().ok()
+    }
+
     /// Gives the order that the health of a leader advises, if it advises any.
     fn skip_as_advised(&mut self) -> Option<Result<(), CallError>> {
         let leader = (0..self.hosts.len()).find(|host| self.leads(*host))?;
-        let health = self.node(leader).health().to_string();
-        let index = health.split_once("skip_command(")?.1.split_once(')')?.0.parse().ok()?;
+        let index = self.advised_index(leader)?;
         Some(self.finish_order(leader, Ask::Skip(index)).map(drop))
     }
 
@@ -234,10 +239,63 @@ fn command_whose_leader_has_died_in_its_trial_waits_for_an_order() {
             assert_eq!(world.try_call(dead, Op::Write(0)), STOPPED);
             let leader = world.leader();
             assert!(matches!(world.finish_order(leader, Ask::Skip(1)), Err(CallError::NotSkipped(_))));
+            assert!(!world.node(leader).health().to_string().contains("as asked"));
             assert_eq!(world.skip_as_advised(), Some(Ok(())));
             world.judge();
         }
     }
+}
+
+#[test]
+fn order_is_advised_and_carried_out_at_any_moment_and_can_be_repeated() {
+    // Some of these moments lie within the leader's further attempts.
+    for seconds in 16..26 {
+        let mut world = World::of(3, Build::Model, false);
+        world.lose_leader_during_trial();
+        PANIC_COST.set(2 * SECOND);
+        world.run_for(seconds * SECOND);
+        let leader = world.leader();
+        let index = world.advised_index(leader).expect("the health names the index");
+        for _ in 0..2 {
+            assert_eq!(world.finish_order(leader, Ask::Skip(index)).map(drop), Ok(()));
+        }
+        world.judge();
+    }
+}
+
+#[test]
+fn command_that_a_stored_fingerprint_covers_cannot_be_skipped() {
+    check(&["stored-results-are-no-evidence"], || {
+        let mut world = World::of(3, Build::Model, false);
+        IS_FIXED.set(true);
+        world.try_call(0, DOOMED).expect("it runs");
+        // The nodes compare their states meanwhile. No later entry brings the commit index to their disks.
+        world.run_for(900 * MS);
+        (0..3).for_each(|host| world.kill(host));
+        IS_FIXED.set(false);
+        world.start_all();
+        world.run_for(20 * SECOND);
+        assert_eq!(world.skip_as_advised(), None);
+        IS_FIXED.set(true);
+        world.run_for(50 * SECOND);
+        world.judge();
+    });
+}
+
+#[test]
+fn panic_of_the_next_deadline_of_a_loaded_state_ends_no_process() {
+    check(&["loaded-deadline-is-unguarded"], || {
+        let mut world = World::of(1, Build::Model, false);
+        let write = world.call(0, Op::Write(0));
+        world.finish_calls();
+        world.stop_and_start_all();
+        SPOILS_DEADLINE.set(Some(write));
+        world.run_for(10 * SECOND);
+        assert_eq!(world.try_call(0, Op::Write(0)), STOPPED);
+        SPOILS_DEADLINE.set(None);
+        world.run_for(20 * SECOND);
+        world.judge();
+    });
 }
 
 #[test]
@@ -326,6 +384,7 @@ fn panic_in_expire_stops_the_writes_and_no_process() {
         let leader = world.leader();
         let health = world.node(leader).health().to_string();
         assert!(health.contains("`expire`") && world.skip_as_advised().is_none(), "{health}");
+        assert!(count == 1 || (0..count).all(|host| world.node(host).health().can_stop()));
         world.stop_and_start_all();
         EXPIRY_PANICS.set(false);
         world.run_for(20 * SECOND);
