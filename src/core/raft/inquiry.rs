@@ -1,8 +1,8 @@
 //! Finds out whether an earlier leader has passed an entry that has failed its trial (`trial.rs`).
 //!
 //! Only a leader runs an entry before it is committed, and only after a majority has stored an entry of that leader's term.
-//! So whoever may have passed the failed entry has a term that appears in the log, at that entry or after it. The leader asks
-//! about each of these terms in turn:
+//! The term of each leader that may have passed the failed entry therefore appears in the log, at that entry or after it. The
+//! present leader asks about each of these terms in turn:
 //!
 //! * The process that led the term *clears* it, once it has finished its trials without committing the entry. It runs the
 //!   entry again only in a later term of its own, which then appears in the log too.
@@ -89,7 +89,7 @@ impl Raft {
             self.commit_to(commit.min(agreed));
         } else if cleared == unheard {
             failure.cleared = cleared;
-            self.tend_failure(out);
+            self.poll_failure(out);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Gives a snapshot to a follower whose log is complete, but whose state cannot get past a committed entry (`trial.rs`).
 //!
 //! The follower repeats its request after each reply to a heartbeat, and the leader forgets a request at each such reply.
-//! So a request needs no end of its own, and survives lost messages and changes of leader.
+//! A request therefore needs no message that withdraws it, and survives lost messages and changes of leader.
 //!
 //! The transfer is an ordinary one (`snapshot.rs`), with two differences. The follower accepts a snapshot although it has
 //! committed all its entries, and keeps its log and its commit index. And acknowledgements of entries do not end the transfer.

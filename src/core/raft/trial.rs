@@ -217,14 +217,14 @@ impl Raft {
             return;
         }
         if self.trials.failure.is_some() {
-            self.tend_failure(out);
+            self.poll_failure(out);
         }
         self.follow_event(out);
     }
 
     /// Lets a leader go on with its inquiry, or begin the election after which it cuts the entry that has failed.
     #[cold]
-    pub(super) fn tend_failure(&mut self, out: &mut Actions) {
+    pub(super) fn poll_failure(&mut self, out: &mut Actions) {
         self.reach_verdict();
         if !self.has_verdict() {
             return self.inquire(out);

@@ -163,7 +163,7 @@ impl<S: StateMachine> Replica<S> {
     /// Tells the Raft core whether the state is fit for a leader.
     #[cold]
     pub(super) fn judge_state(&mut self) {
-        self.tend_blocker();
+        self.poll_blocker();
         let steps = self.shared_database().map_or(0, |it| it.steps());
         if steps != self.stalls.progress.0 && !planted!("working-database-has-stalled") {
             self.stalls.progress = (steps, self.mono);

@@ -13,7 +13,7 @@ use crate::replica::{Catalog, KeyUsage, StateMachine};
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Runs after the node's step.
     #[inline]
-    pub(super) fn tend_key_budget(&mut self) {
+    pub(super) fn poll_key_budget(&mut self) {
         if self.node.situation.leads()
             && let Some(replica) = self.node.replica()
             && replica.version().has_compact_keys()

@@ -70,7 +70,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     /// Passes the order on to the core, and ends the call once its index is committed or its time is up.
     #[inline]
-    pub(super) fn tend_skipping(&mut self, out: &mut Vec<Action<S, T>>) {
+    pub(super) fn poll_skipping(&mut self, out: &mut Vec<Action<S, T>>) {
         let Some(order) = &mut self.skipping else { return };
         if !order.has_verdict
             && let Some(member) = &mut self.node.member

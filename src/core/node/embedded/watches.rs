@@ -124,7 +124,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     #[inline]
-    pub(super) fn tend_watches(&mut self, out: &mut Vec<Action<S, T>>) {
+    pub(super) fn poll_watches(&mut self, out: &mut Vec<Action<S, T>>) {
         if self.watches.is_idle() {
             return;
         } else if self.stage != Stage::Serving {

@@ -28,7 +28,7 @@ impl<T> Client<T> {
     /// Retires the connection to `at`, whose node is alive but does not answer.
     pub(super) fn leave(&mut self, at: NodeId) {
         self.start_over(at);
-        // That node would often be the first to welcome the client again.
+        // The node that the client has just left would otherwise often be the first to welcome it again.
         if let Some(address) = self.addresses.get_mut(&at).filter(|it| it.is_learned) {
             address.dial_at = self.now.saturating_add(LONG_PAUSE);
         }

@@ -174,7 +174,7 @@ impl Door {
         // The connections that have waited for memory come before the others.
         self.serve(Self::next_starved);
         self.serve(|door| door.line.pop_front());
-        self.tend_watches();
+        self.poll_watches();
         self.tend_stirred();
         out.append(&mut self.actions);
     }

@@ -33,7 +33,7 @@ impl Door {
     }
 
     /// Answers the watches that have ended, and begins further reads.
-    pub(super) fn tend_watches(&mut self) {
+    pub(super) fn poll_watches(&mut self) {
         for _ in 0..PER_STEP {
             let Some(news) = self.topics.next_news() else { break };
             self.with_connection(news.watch.link, |door, connection| door.tell(connection, news));

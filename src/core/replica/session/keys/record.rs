@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Cluster version 11 stores a key in the form of a session with one reply, whose nonce has the owner, the key and the command.
-//! That form has 0 in the place of the flags, and the flags always have 128. A database may have both forms.
+//! A database may have both forms. The byte of the flags tells them apart: it is 0 in the old form, and has the bit 128 in
+//! the new form.
 
 use alloc::vec::Vec;
 

@@ -3,7 +3,7 @@
 //! A connection stays logged in when its user gets a new password. But a node may check a login after another node has
 //! acknowledged that change, and before it has applied the change itself. Such a login must not last.
 //!
-//! So a login is *confirmed* only once the node is known to have had the newest users at some moment after it. Any request that
+//! A login is *confirmed* once the node is known to have had the newest list of users after that login. Any request that
 //! needs the leader proves that: a linearizable read waits for the log, and the leader takes no write from a node with old users
 //! (`node/guards/catalog.rs` in the core). Until then, a follower that learns of a change checks the password again, before it
 //! passes on any reply or repeats any write.
