@@ -42,15 +42,10 @@ pub struct ByteString(Storage);
 
 #[derive(Clone)]
 enum Storage {
-    Inline {
-        len: u8,
-        bytes: [u8; INLINE],
-    },
+    /// The bytes after the first `len` are zero.
+    Inline { len: u8, bytes: [u8; INLINE] },
     /// The last `spare` bytes are free for appends.
-    Shared {
-        spare: u32,
-        bytes: Arc<[u8]>,
-    },
+    Shared { spare: u32, bytes: Arc<[u8]> },
 }
 
 impl ByteString {
@@ -87,6 +82,21 @@ impl ByteString {
         bytes.extend_from_slice(tail);
         bytes.resize(added.end + spare as usize, 0);
         self.0 = Storage::Shared { spare, bytes: bytes.into() };
+    }
+
+    /// Returns the reference count, or 1 if the bytes have no allocation.
+    pub(super) fn owners(&self) -> usize {
+        match &self.0 {
+            Storage::Inline { .. } => 1,
+            Storage::Shared { bytes, .. } => Arc::count(bytes),
+        }
+    }
+
+    /// Returns the first 16 bytes of an inline string, padded with zeros.
+    #[inline]
+    fn inline_start(&self) -> Option<u128> {
+        let Storage::Inline { bytes, .. } = &self.0 else { return None };
+        bytes.first_chunk().copied().map(u128::from_be_bytes)
     }
 
     #[inline]
@@ -185,6 +195,12 @@ impl PartialOrd for ByteString {
 impl Ord for ByteString {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        // Fast path: most short keys differ within 16 bytes, which compare as a number, without a call of `memcmp`.
+        if let (Some(own), Some(other)) = (self.inline_start(), other.inline_start())
+            && own != other
+        {
+            return own.cmp(&other);
+        }
         <[u8]>::cmp(self, other)
     }
 }
@@ -212,16 +228,27 @@ impl fmt::Debug for ByteString {
 
 impl Serialize for ByteString {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Borrowed(self).serialize(serializer)
+    }
+}
+
+/// Bytes that are serialized like a [`ByteString`].
+pub(super) struct Borrowed<'a>(pub(super) &'a [u8]);
+
+impl Serialize for Borrowed<'_> {
+    #[inline]
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable()
-            && let Ok(text) = self.to_str()
+            && let Ok(text) = str::from_utf8(self.0)
         {
             return serializer.serialize_str(text);
         }
-        serializer.serialize_bytes(self)
+        serializer.serialize_bytes(self.0)
     }
 }
 
 impl<'de> Deserialize<'de> for ByteString {
+    #[inline]
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             deserializer.deserialize_any(AnyBytes)
@@ -232,7 +259,8 @@ impl<'de> Deserialize<'de> for ByteString {
     }
 }
 
-struct AnyBytes;
+/// The visitor that makes a [`ByteString`].
+pub(in crate::typed) struct AnyBytes;
 
 impl<'de> Visitor<'de> for AnyBytes {
     type Value = ByteString;
@@ -241,6 +269,7 @@ impl<'de> Visitor<'de> for AnyBytes {
         f.write_str("bytes")
     }
 
+    #[inline]
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<ByteString, E> {
         Ok(bytes.into())
     }

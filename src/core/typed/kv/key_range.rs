@@ -49,8 +49,8 @@ impl KeyRange {
         &self.start
     }
 
-    pub(super) fn starting_at(&self, start: &ByteString) -> Self {
-        Self { start: start.clone(), end: self.end.clone() }
+    pub(super) fn starting_at(&self, start: ByteString) -> Self {
+        Self { start, end: self.end.clone() }
     }
 }
 

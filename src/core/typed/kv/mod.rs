@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | `mod.rs` | the store and its calls |
 //! | `byte_string.rs` | the type of its keys and values |
+//! | `map.rs` | the ordered map, which packs short entries into its leaves |
 //! | `key_range.rs` | the argument of `range` |
 
 mod byte_string;
 mod key_range;
+mod map;
 #[cfg(test)]
 mod tests;
 
@@ -19,10 +21,11 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::byte_string::AnyBytes;
 pub use self::byte_string::ByteString;
 pub use self::key_range::KeyRange;
+use self::map::Map;
 use crate::calls;
-use crate::cow_map::CowMap;
 
 /// The bytes at which a page of a range is full.
 const PAGE_BYTES: usize = 1 << 20;
@@ -54,22 +57,22 @@ const ENTRY_BYTES: usize = 8;
 /// ```
 ///
 /// Every node keeps all entries in memory. They are in a copy-on-write B+tree, so a clone takes constant time, and a
-/// snapshot holds up no write.
+/// snapshot holds up no write. An entry of up to about 600 bytes needs no allocation of its own.
 #[derive(Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kv {
-    entries: CowMap<ByteString, ByteString>,
+    entries: Map,
 }
 
 #[calls(crate = crate)]
 impl Kv {
     /// Returns the value of `key`.
     pub fn get(&self, key: impl Into<ByteString>) -> Option<ByteString> {
-        self.entries.get(&key.into()).cloned()
+        self.entries.get(&key.into()).map(|entry| entry.to_value())
     }
 
     /// Sets the value of `key`.
     pub fn put(&mut self, key: impl Into<ByteString>, value: impl Into<ByteString>) {
-        self.entries.insert(key.into(), value.into());
+        self.entries.insert(&key.into(), &value.into());
     }
 
     /// Adds `tail` to the value of `key`, or to an empty value if the key is missing, and returns the new length in bytes.
@@ -83,21 +86,17 @@ impl Kv {
         tail: impl Into<ByteString>,
     ) -> Result<usize, TooLong> {
         let (key, tail) = (key.into(), tail.into());
-        let value = self.entries.get_mut(&key);
-        let len = value.as_ref().map_or(0, |value| value.len()) + tail.len();
+        let len = self.entries.get(&key).map_or(0, |entry| entry.value().len()) + tail.len();
         if len > TooLong::LIMIT {
             return Err(TooLong);
         }
-        match value {
-            Some(value) => value.extend_from_slice(&tail),
-            None => self.entries.insert(key, tail),
-        }
+        self.entries.append(&key, &tail);
         Ok(len)
     }
 
     /// Removes `key`, and returns whether it had a value.
     pub fn delete(&mut self, key: impl Into<ByteString>) -> bool {
-        self.entries.remove(&key.into()).is_some()
+        self.entries.remove(&key.into())
     }
 
     /// Sets the value of `key` to `new` if it is `expected`, and returns whether it was.
@@ -110,7 +109,7 @@ impl Kv {
         new: Option<ByteString>,
     ) -> bool {
         let key = key.into();
-        if self.entries.get(&key) != expected.as_ref() {
+        if self.entries.get(&key).map(|entry| entry.value()) != expected.as_deref() {
             return false;
         }
         match new {
@@ -128,13 +127,13 @@ impl Kv {
         let keys = keys.into();
         let mut page = RangePage { entries: Vec::new(), rest: None };
         let mut bytes = 0;
-        for (key, value) in self.entries.iter_from(keys.start()).take_while(|(key, _)| keys.contains(key)) {
-            bytes += key.len() + value.len() + ENTRY_BYTES;
+        for entry in self.entries.iter_from(keys.start()).take_while(|entry| keys.contains(entry.key())) {
+            bytes += entry.key().len() + entry.value().len() + ENTRY_BYTES;
             if page.entries.len() == limit || (bytes > PAGE_BYTES && !page.entries.is_empty()) {
-                page.rest = Some(keys.starting_at(key));
+                page.rest = Some(keys.starting_at(entry.to_key()));
                 break;
             }
-            page.entries.push((key.clone(), value.clone()));
+            page.entries.push((entry.to_key(), entry.to_value()));
         }
         page
     }
@@ -153,8 +152,8 @@ impl Kv {
     }
 
     /// Returns all keys with their values, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (&ByteString, &ByteString)> {
-        self.entries.iter().map(|(key, value)| (key, value))
+    pub fn iter(&self) -> impl Iterator<Item = (ByteString, ByteString)> {
+        self.entries.iter().map(|entry| (entry.to_key(), entry.to_value()))
     }
 }
 

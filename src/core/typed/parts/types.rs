@@ -8,7 +8,7 @@ const PLAIN: [Name; 5] =
     ["alloc::vec::", "alloc::collections::", "std::collections::", "hashbrown::", "indexmap::"];
 
 /// The collections whose clone shares the elements.
-const PERSISTENT: [Name; 4] = ["quorate_core::cow_map::", "imbl::", "im::", "rpds::"];
+const PERSISTENT: [Name; 4] = ["quorate_core::typed::kv::map::Map", "imbl::", "im::", "rpds::"];
 
 /// The other types whose clone copies what they serialize.
 const OWNING: [Name; 4] = ["alloc::string::", "str>", "serde_bytes::", "serde_json::"];

@@ -3,6 +3,7 @@
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::any::type_name;
 use core::cell::RefCell;
 use core::convert::Infallible;
 use core::fmt;
@@ -17,6 +18,7 @@ use super::{
     TRUE, UNDEFINED,
 };
 use crate::typed::fields::end_of;
+use crate::typed::kv::AnyBytes;
 use crate::typed::unused::marks::marked_name;
 
 /// The most names of skipped fields that are noted.
@@ -234,7 +236,6 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
         deserialize_identifier => visit_str(Quick::name);
         deserialize_string => visit_string(|it| str::from_utf8(it.owned_string(TEXT)?).ok().map(str::to_owned));
         deserialize_bytes => visit_bytes(|it| it.string(BYTES));
-        deserialize_byte_buf => visit_byte_buf(|it| it.owned_string(BYTES).map(<[u8]>::to_vec));
         deserialize_f32 deserialize_f64 => visit_f64(Quick::rare);
         deserialize_u128 => visit_u128(Quick::rare);
         deserialize_i128 => visit_i128(Quick::rare);
@@ -246,6 +247,17 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
         deserialize_tuple_struct(Name, usize) => deserialize_seq;
         deserialize_unit_struct(Name) => deserialize_unit;
         deserialize_ignored_any() => deserialize_any;
+    }
+
+    /// A `ByteString` would only copy the vector and free it, so it gets the slice.
+    #[inline]
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let bytes = self.or_decline(|it| it.owned_string(BYTES))?;
+        if type_name::<V>() == type_name::<AnyBytes>() {
+            visitor.visit_bytes(bytes)
+        } else {
+            visitor.visit_byte_buf(bytes.to_vec())
+        }
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -38,6 +38,7 @@ pub(super) use self::reference::RecordRef;
 pub(super) use self::short::{Draft, Short, overwrite_meta};
 use super::collection::Large;
 use crate::internal::defrag::Pass;
+use crate::internal::leaf::ZEROS;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY, MAX_VALUE};
 
 /// The size in bytes of the header that precedes a record's key in a snapshot.
@@ -68,8 +69,7 @@ const DIGEST_BLOCK: usize = 1024;
 /// The byte range that covers a whole record of any length.
 pub(super) const ALL: Range<usize> = 0..usize::MAX;
 
-/// The initial content of a new short record or leaf. Safe code can only create an `Arc<[u8]>` as a copy.
-pub(super) static ZEROS: [u8; 2 * LARGE] = [0; 2 * LARGE];
+const _: () = assert!(2 * LARGE <= ZEROS.len(), "a new short record is a copy of the zeros");
 
 /// A record in an allocation of its own. Cloning it shares its bytes.
 #[derive(Clone)]

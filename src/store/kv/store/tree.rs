@@ -11,7 +11,7 @@
 //!
 //! | file in `tree/` | contents |
 //! | --- | --- |
-//! | `leaf` | the layout of a leaf, into which short records are packed |
+//! | `leaf` | the search in a leaf, into which short records are packed |
 //! | `slot` | the handle through which a write changes one record |
 //! | `held` | keeps a record alive for a long reply |
 //! | `balance` | splits and merges nodes |
@@ -39,14 +39,13 @@ use triomphe::Arc;
 
 pub(super) use self::build::Builder;
 pub(super) use self::held::Held;
-use self::leaf::Leaf;
+use self::leaf::{Leaf, SearchByHash};
 pub(super) use self::slot::Slot;
 pub(super) use self::walk::Remaining;
 use super::record::RecordRef;
 use crate::rng::Rng;
 
-/// The maximum number of records in a leaf, and of children in an inner node. With this value, an inner node fills
-/// an allocation of 2 KiB.
+/// The maximum number of children in an inner node. With this value, an inner node fills an allocation of 2 KiB.
 const MAX: usize = 63;
 
 /// The records of one database. Cloning the tree increments one reference count, and gives a copy that later
@@ -150,7 +149,7 @@ impl Tree {
     /// Iterates over the records whose keys have this hash.
     pub(super) fn at(&self, hash: u64) -> impl Iterator<Item = RecordRef<'_>> {
         let (leaf, span) = self.leaf_of(hash);
-        let run = (leaf.first_at(span, hash)..leaf.len()).take_while(move |at| leaf.hash(*at) == hash);
+        let run = (leaf.first_at(span, hash)..leaf.len()).take_while(move |at| leaf.sort_key(*at) == hash);
         run.map(|at| leaf.record(at))
     }
 
@@ -189,7 +188,7 @@ impl Tree {
         let (Ok(at) | Err(at)) = found;
         if found.is_err() {
             let neighbours = at.saturating_sub(1)..leaf.len().min(at + 1);
-            self.has_collisions |= neighbours.into_iter().any(|at| leaf.hash(at) == hash);
+            self.has_collisions |= neighbours.into_iter().any(|at| leaf.sort_key(at) == hash);
         }
         Slot { leaf, hash, at, is_occupied: found.is_ok() }
     }

@@ -2,7 +2,7 @@
 
 use triomphe::Arc;
 
-use super::leaf::{Leaf, MAX_BYTES};
+use super::leaf::Leaf;
 use super::{Child, Inner, MAX, Node, unshare};
 
 impl Node {
@@ -17,32 +17,15 @@ impl Node {
     }
 }
 
-impl Leaf {
-    #[inline]
-    pub(super) fn exceeds(&self, quarters: usize) -> bool {
-        // Count one more record of the average size, so that a leaf is split before an insert makes it grow again.
-        let (len, bytes) = (self.len(), self.bytes());
-        4 * len > quarters * MAX || (len > 0 && 4 * bytes * (len + 1) > quarters * MAX_BYTES * len)
-    }
-
-    /// Returns the index at which to split the leaf. Records with the same hash stay together, so the result is `None`
-    /// if all records have the same hash.
-    ///
-    /// New keys spread evenly, so equal halves would grow in step. All leaves would then leave a size class together,
-    /// and nothing would reuse their blocks. The first part therefore gets between a third and two thirds.
-    fn middle(&self) -> Option<usize> {
-        // Even a tiny record uses up one of the leaf's slots.
-        let weight = |at: usize| self.bytes_of(at).max(MAX_BYTES / MAX);
-        let (total, mut sum) = ((0..self.len()).map(weight).sum::<usize>(), 0);
-        let twelfths = 4 + (self.hash(self.len() / 2) % 5) as usize;
-        let is_in_first_half = |at: &usize| {
-            sum += weight(*at);
-            12 * sum - 6 * weight(*at) <= twelfths * total
-        };
-        let half = (0..self.len()).take_while(is_in_first_half).count().max(1);
-        let begins_run = |at: &usize| self.hash(at - 1) != self.hash(*at);
-        (half..self.len()).find(begins_run).or_else(|| (1..half.min(self.len())).rev().find(begins_run))
-    }
+/// Returns the index at which to split `leaf`. Records with the same hash stay together, so the result is `None` if all
+/// records have the same hash.
+///
+/// New keys spread evenly, so equal halves would grow in step. All leaves would then leave a size class together,
+/// and nothing would reuse their blocks. The first part therefore gets between a third and two thirds.
+fn middle(leaf: &Leaf) -> Option<usize> {
+    let half = leaf.records_in(4 + (leaf.sort_key(leaf.len() / 2) % 5) as usize);
+    let begins_run = |at: &usize| leaf.sort_key(at - 1) != leaf.sort_key(*at);
+    (half..leaf.len()).find(begins_run).or_else(|| (1..half.min(leaf.len())).rev().find(begins_run))
 }
 
 impl Child {
@@ -79,8 +62,8 @@ impl Child {
     pub(super) fn split(&mut self) -> Option<Self> {
         let right = match &mut self.node {
             Node::Leaf(leaf) => {
-                let at = leaf.middle()?;
-                Self::of_leaf(leaf.hash(at), leaf.split_off(at))
+                let at = middle(leaf)?;
+                Self::of_leaf(leaf.sort_key(at), leaf.split_off(at))
             }
             Node::Inner(inner) => {
                 let inner = unshare(inner);

@@ -4,8 +4,9 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use super::leaf::{Leaf, MAX_BYTES};
-use super::{Child, MAX, Tree};
+use super::leaf::Leaf;
+use super::{Child, Tree};
+use crate::internal::leaf::{MAX_BYTES, MAX_RECORDS};
 use crate::kv::store::record::Record;
 
 /// The number of children that the builder puts into an inner node. It is below the maximum, so that the next inserts do
@@ -40,8 +41,8 @@ impl Builder {
     /// nothing and returns `false`.
     pub(in crate::kv::store) fn push(&mut self, hash: u64, record: Record) -> bool {
         if let Some(last) = self.leaf.len().checked_sub(1) {
-            let is_collision = hash == self.leaf.hash(last);
-            if hash < self.leaf.hash(last)
+            let is_collision = hash == self.leaf.sort_key(last);
+            if hash < self.leaf.sort_key(last)
                 || (is_collision && record.as_ref().key() <= self.leaf.record(last).key())
             {
                 return false;
@@ -49,7 +50,9 @@ impl Builder {
             self.has_collisions |= is_collision;
             let bytes = self.leaf.bytes() + Leaf::bytes_for(record.as_ref());
             let fill = FILLS[self.finished.len() % FILLS.len()];
-            if !is_collision && (100 * self.leaf.len() >= fill * MAX || 100 * bytes > fill * MAX_BYTES) {
+            if !is_collision
+                && (100 * self.leaf.len() >= fill * MAX_RECORDS || 100 * bytes > fill * MAX_BYTES)
+            {
                 self.close_leaf(Leaf::with_capacity(MAX_BYTES));
             }
         }
@@ -79,7 +82,7 @@ impl Builder {
     fn close_leaf(&mut self, next: Leaf) {
         let mut leaf = mem::replace(&mut self.leaf, next);
         leaf.trim();
-        let low = if self.finished.is_empty() { 0 } else { leaf.hash(0) };
+        let low = if self.finished.is_empty() { 0 } else { leaf.sort_key(0) };
         self.finished.push(Child::of_leaf(low, leaf));
     }
 }

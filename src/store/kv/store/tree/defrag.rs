@@ -4,8 +4,9 @@ use core::mem;
 
 use triomphe::Arc;
 
-use super::{Child, Inner, Node, Tree};
+use super::{Child, Inner, Leaf, Node, Tree};
 use crate::internal::defrag::{Pass, Walk};
+use crate::kv::store::record::Record;
 
 impl Tree {
     /// Continues `pass` over this tree. The pass's cursor is a hash.
@@ -24,7 +25,7 @@ impl Child {
         }
         match &mut self.node {
             Node::Leaf(leaf) if leaf.owners() == 1 => {
-                if leaf.defragment(pass) == Walk::Paused {
+                if defragment_leaf(leaf, pass) == Walk::Paused {
                     pass.cursor = from.max(self.low).into();
                     return Walk::Paused;
                 }
@@ -48,4 +49,24 @@ impl Child {
         }
         Walk::Finished
     }
+}
+
+/// Shows the allocations of `leaf` and of its records to `pass`, and moves those that it selects. The leaf must not be
+/// shared.
+///
+/// The walk can pause in a large collection. `pass.within` then counts the elements of all this leaf's collections that
+/// it has passed.
+fn defragment_leaf(leaf: &mut Leaf, pass: &mut Pass) -> Walk {
+    if pass.within == 0 {
+        leaf.defragment(pass);
+        leaf.all_apart_mut().iter_mut().for_each(|record| record.defragment(pass));
+    }
+    let mut start = 0;
+    for large in leaf.all_apart_mut().iter_mut().filter_map(Record::unshared_large) {
+        if large.defragment(&mut start, pass) == Walk::Paused {
+            return Walk::Paused;
+        }
+    }
+    pass.within = 0;
+    Walk::Finished
 }

@@ -1,7 +1,7 @@
 //! Keeps one record alive outside the tree, without copying it.
 
 use super::Tree;
-use super::leaf::Leaf;
+use super::leaf::{Leaf, SearchByHash};
 use crate::kv::store::record::{Record, RecordRef};
 
 /// A record that stays unchanged even if its key is later overwritten or deleted.

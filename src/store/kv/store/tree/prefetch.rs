@@ -7,7 +7,7 @@ use core::mem;
 use smallvec::SmallVec;
 use triomphe::Arc;
 
-use super::{Child, Node, Span, Tree, child_of};
+use super::{Child, Node, SearchByHash, Span, Tree, child_of};
 use crate::kv::store::record::{Record, RecordRef};
 
 /// The maximum number of searches that a prefetch interleaves. A CPU can overlap about this many cache misses.
@@ -99,7 +99,7 @@ fn follow(searches: &mut [Search<'_>]) {
     for Search { hash, subtree, span, at } in searches {
         let Node::Leaf(leaf) = &subtree.node else { continue };
         *at = leaf.first_at(*span, *hash);
-        if *at == leaf.len() || leaf.hash(*at) != *hash {
+        if *at == leaf.len() || leaf.sort_key(*at) != *hash {
             wanted[count..count + 2].copy_from_slice(&leaf.gap(*at));
             count += 2;
         } else if let Some(record) = leaf.apart(*at) {

@@ -3,9 +3,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::leaf::MAX_BYTES;
 use super::*;
 use crate::internal::defrag::{Pass, Walk};
+use crate::internal::leaf::MAX_BYTES;
 use crate::kv::store::record::{Draft, Meta, Record};
 
 /// For each hash and key, the metadata and the value.
@@ -63,7 +63,8 @@ fn check(tree: &Tree, runs: bool) -> usize {
     fn subtree(at: &Child, high: Option<u64>, is_root: bool, runs: bool) -> usize {
         match &at.node {
             Node::Leaf(leaf) => {
-                let keys: Vec<_> = (0..leaf.len()).map(|at| (leaf.hash(at), leaf.record(at).key())).collect();
+                let keys: Vec<_> =
+                    (0..leaf.len()).map(|at| (leaf.sort_key(at), leaf.record(at).key())).collect();
                 assert!(keys.iter().all(|(hash, _)| at.low <= *hash && high.is_none_or(|high| *hash < high)));
                 assert!(keys.is_sorted_by(|a, b| a < b));
                 assert_eq!(at.records, leaf.len());
@@ -71,7 +72,7 @@ fn check(tree: &Tree, runs: bool) -> usize {
                 assert_eq!(leaf.bytes(), Leaf::with_capacity(0).bytes() + records, "a leaf has no garbage");
                 assert!(leaf.bytes() <= leaf.capacity() && (runs || leaf.capacity() <= 2 * MAX_BYTES));
                 // A split cannot balance both the count and the bytes, so it may miss either limit by a little.
-                assert!(runs || (!leaf.exceeds(5) && (is_root || leaf.len() > 0)));
+                assert!(runs || (!leaf.exceeds(5) && (is_root || !leaf.is_empty())));
                 1
             }
             Node::Inner(inner) => {

@@ -7,7 +7,7 @@ use core::slice;
 
 use smallvec::SmallVec;
 
-use super::{Child, Leaf, Node, Span, Tree, child_of};
+use super::{Child, Leaf, Node, SearchByHash, Span, Tree, child_of};
 use crate::kv::store::collection::Large;
 use crate::kv::store::record::RecordRef;
 
@@ -53,7 +53,7 @@ impl<'a> Iterator for Iter<'a> {
         loop {
             if let Some(leaf) = self.leaf.filter(|leaf| self.at < leaf.len()) {
                 self.at += 1;
-                return Some((leaf.hash(self.at - 1), leaf.record(self.at - 1)));
+                return Some((leaf.sort_key(self.at - 1), leaf.record(self.at - 1)));
             }
             match self.above.last_mut()?.next().map(|child| &child.node) {
                 None => {
