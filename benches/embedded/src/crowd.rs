@@ -15,8 +15,9 @@ use quorate_tokio::Tokio;
 use tokio::runtime::Runtime;
 
 use crate::Result;
+use crate::cluster::Cluster;
 use crate::nodes::Spawn;
-use crate::tally::{Cluster, Tally, TallyCalls};
+use crate::tally::{Tally, TallyCalls};
 
 /// The time before the kill, and the time after it.
 const HALF: Duration = Duration::from_secs(8);
@@ -62,7 +63,7 @@ const fn watched_by(client: usize) -> usize {
 }
 
 pub fn run<D: Spawn>(runtime: &Runtime, clients: usize) -> Result<()> {
-    let (mut cluster, is_over) = (Cluster::start::<D>(3)?, Arc::new(AtomicBool::new(false)));
+    let (mut cluster, is_over) = (Cluster::start::<D>("tally", 3)?, Arc::new(AtomicBool::new(false)));
     let seen = Vec::from_iter((0..clients).map(|_| Arc::new(Seen::default())));
     // A client on mio has a thread, and thousands of those would measure the scheduler.
     let connect = |at: usize| {

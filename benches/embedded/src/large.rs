@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 use crate::Result;
 use crate::map::{Map, fill, overwrite};
 use crate::nodes::{Node, Spawn, leadership, peak_mib, reset_peak};
-use crate::process::{Process, free_addresses, take_orders};
+use crate::process::{Process, free_addresses, take_orders, thread_time};
 
 /// Runs the node `id`, which obeys the lines of its input. The node with the last of the `addresses` joins as a learner.
 pub fn serve<D: Spawn>(runtime: &Runtime, id: u64, directory: &str, addresses: &[&str]) -> Result<()> {
@@ -46,15 +46,23 @@ fn obey<D: Spawn>(runtime: &Runtime, node: &Node<Map, D>, words: &[&str]) -> Res
             Vec::new()
         }
         ["snapshot", len] => {
-            let (resting, mut saving) = (reset_peak(), Duration::ZERO);
+            let (resting, mut saving, mut working) = (reset_peak(), Duration::ZERO, 0);
             let (rate, longest) = overwrite(runtime, node, (256, len.parse()?), || {
                 thread::sleep(Duration::from_millis(100));
-                let began = Instant::now();
+                let (began, worked) = (Instant::now(), thread_time("snapshots"));
                 runtime.block_on(node.snapshot())?;
                 saving = began.elapsed();
+                working = ((thread_time("snapshots") - worked) * 1e3) as u64;
                 Ok(())
             })?;
-            vec![resting, peak_mib(), saving.as_millis() as u64, longest.as_millis() as u64, rate as u64]
+            vec![
+                resting,
+                peak_mib(),
+                saving.as_millis() as u64,
+                working,
+                longest.as_millis() as u64,
+                rate as u64,
+            ]
         }
         ["peak"] => vec![peak_mib()],
         ["hash"] => vec![runtime.block_on(node.inspect(|map| map.content_hash()))?],
@@ -74,13 +82,14 @@ pub fn run<D: Spawn>(is_persistent: bool, len: u64, count: usize) -> Result<()> 
         let [] = node.ask("rest")?;
     }
 
-    let [resting, peak, saving, longest, rate] = nodes[leader].ask(&format!("snapshot {len}"))?;
+    let [resting, peak, saving, working, longest, rate] = nodes[leader].ask(&format!("snapshot {len}"))?;
     let ratio = |peak: u64| peak as f64 / resting as f64;
     println!("at rest: {resting} MiB, or {} bytes for each entry", (resting << 20) / len);
     println!(
         "snapshot: {saving} ms, peak {:.2} times that; {rate} writes a second, longest call {longest} ms",
         ratio(peak)
     );
+    println!("processor time of the snapshot's thread: {working} ms");
 
     let follower = (leader + 1) % count;
     nodes[follower].stop()?;

@@ -8,17 +8,20 @@
 //! | --- | --- | --- |
 //! | `short`, `long`, `slow` | `overload.rs` | ten times more writes than the cluster can take |
 //! | `reads` | `reads.rs` | local reads beside a plain `RwLock`, and writes beside a reader |
-//! | `remote [ETCD ETCDBENCH]` | `remote.rs` | a remote client's writes beside local ones, and beside etcd's |
+//! | `remote` | `remote.rs` | a remote client's writes beside local ones |
+//! | `etcd ETCD put\|get\|watch` | `beside_etcd.rs` | remote clients of `Kv` beside those of etcd |
 //! | `large plain\|persistent ENTRIES NODES` | `large.rs` | a snapshot, a restart and a new node |
 //! | `crowd CLIENTS` | `crowd.rs` | thousands of remote clients through the loss of the leader |
-//! | `watchers [ETCD]` | `watchers.rs` | 1,000 watchers of one query, beside etcd's |
+//! | `watchers` | `watchers.rs` | writes beside 1,000 watchers of one query |
 //! | `shapes [NAME]` | `shapes.rs` | the memory for commands of 16 MiB |
 //! | `first`, `deadlines` | `chores.rs` | the first start of a node; 1,000 deadlines a second |
 //!
-//! `nodes.rs`, `process.rs` and `etcd.rs` start the nodes, and `map.rs` and `tally.rs` are the states. Memory is measured
-//! only on Linux.
+//! `nodes.rs`, `process.rs`, `cluster.rs` and `etcd.rs` start the nodes, and `map.rs` and `tally.rs` are the states. Memory
+//! and processor time are measured only on Linux.
 
+mod beside_etcd;
 mod chores;
+mod cluster;
 mod crowd;
 mod etcd;
 mod large;
@@ -34,11 +37,13 @@ mod shapes;
 mod tally;
 mod watchers;
 
+use quorate_core::Kv;
 use quorate_mio::Threads as Mio;
 use quorate_tokio::Tokio;
 use tokio::runtime::Runtime;
 
 use crate::nodes::Spawn;
+use crate::tally::Tally;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -48,17 +53,21 @@ fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
     match *case {
         [case @ ("short" | "long" | "slow")] => overload::run::<D>(runtime, case),
         ["reads"] => reads::run::<D>(runtime),
-        ["remote", ref etcd @ ..] => remote::run::<D>(runtime, etcd),
+        ["remote"] => remote::run::<D>(runtime),
+        ["etcd", server, work] => beside_etcd::run::<D>(runtime, server, work),
         ["large", map @ ("plain" | "persistent"), entries, nodes] => {
             large::run::<D>(map == "persistent", entries.parse()?, nodes.parse()?)
         }
         ["crowd", clients] => crowd::run::<D>(runtime, clients.parse()?),
-        ["watchers", ref etcd @ ..] => watchers::run::<D>(runtime, etcd.first().copied()),
+        ["watchers"] => watchers::run::<D>(runtime),
         ["shapes", ref filter @ ..] => shapes::run::<D>(runtime, &filter.concat()),
         ["first"] => chores::first_start::<D>(runtime),
         ["deadlines"] => chores::deadlines::<D>(runtime),
         ["tally", id, directory, ref addresses @ ..] => {
-            tally::serve::<D>(runtime, id.parse()?, directory, addresses)
+            cluster::serve::<Tally, D>(runtime, id.parse()?, directory, addresses)
+        }
+        ["kv", id, directory, ref addresses @ ..] => {
+            cluster::serve::<Kv, D>(runtime, id.parse()?, directory, addresses)
         }
         ["node", id, directory, ref addresses @ ..] => {
             large::serve::<D>(runtime, id.parse()?, directory, addresses)

@@ -126,10 +126,15 @@ pub fn reset_peak() -> u64 {
     kib("VmRSS:") >> 10
 }
 
-/// Prints the median and the range of `values`.
-pub fn report(name: &str, digits: usize, mut values: Vec<f64>) {
+/// Returns the median and the range of `values`, or nothing if there are fewer than two.
+pub fn summary(digits: usize, mut values: Vec<f64>) -> String {
     values.sort_by(f64::total_cmp);
-    if let [least, .., most] = values[..] {
-        println!("{name}: {:.digits$} ({least:.digits$}–{most:.digits$})", values[values.len() / 2]);
+    let [least, .., most] = values[..] else { return String::new() };
+    format!("{:.digits$} ({least:.digits$}–{most:.digits$})", values[values.len() / 2])
+}
+
+pub fn report(name: &str, digits: usize, values: Vec<f64>) {
+    if values.len() > 1 {
+        println!("{name}: {}", summary(digits, values));
     }
 }

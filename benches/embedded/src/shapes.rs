@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use crate::Result;
+use crate::cluster::Cluster;
 use crate::nodes::Spawn;
-use crate::tally::{Cluster, Load, Record, Tally, TallyCalls};
+use crate::tally::{Load, Record, Tally, TallyCalls};
 
 /// The name of a shape, and a function that makes a load of about the given number of bytes.
 type Shape = (&'static str, fn(u32) -> Load);
@@ -25,7 +26,7 @@ pub fn run<D: Spawn>(runtime: &Runtime, filter: &str) -> Result<()> {
     let labels = || HashMap::from_iter((0..12).map(|it| (format!("label {it}"), it.into())));
     for (name, load) in SHAPES.into_iter().filter(|it| it.0.contains(filter)) {
         for mib in [4, 16] {
-            let mut cluster = Cluster::start::<D>(1)?;
+            let mut cluster = Cluster::start::<D>("tally", 1)?;
             let client =
                 D::connect::<Tally>(runtime, cluster.client(0).call_timeout(Duration::from_secs(60)))?;
             for _ in 0..3 {
