@@ -186,14 +186,14 @@ impl<T: AsRef<[u8]> + ?Sized> PartialEq<T> for ByteString {
 impl Eq for ByteString {}
 
 impl PartialOrd for ByteString {
-    #[inline]
+    #[inline(always)]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
 impl Ord for ByteString {
-    #[inline]
+    #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
         // Fast path: most short keys differ within 16 bytes, which compare as a number, without a call of `memcmp`.
         if let (Some(own), Some(other)) = (self.inline_start(), other.inline_start())

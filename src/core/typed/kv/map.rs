@@ -58,7 +58,7 @@ pub(super) enum EntryRef<'a> {
 }
 
 impl<'a> EntryRef<'a> {
-    #[inline]
+    #[inline(always)]
     fn key_and_value(self) -> (&'a [u8], &'a [u8]) {
         match self {
             Self::Packed(bytes) => {
@@ -148,7 +148,8 @@ impl Page {
     #[inline]
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let (slots, sort_key) = (self.leaf.slots(), self.sort_key(key));
-        let mut low = slots.partition_point(|slot| sort_key_of(slot) < sort_key);
+        // The cache misses of this count overlap, whereas a binary search waits for one after the other.
+        let mut low = slots.iter().filter(|slot| sort_key_of(slot) < sort_key).count();
         let mut high = low + slots[low..].iter().take_while(|slot| sort_key_of(slot) == sort_key).count();
         while low < high {
             let middle = low.midpoint(high);
