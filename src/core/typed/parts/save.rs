@@ -1,8 +1,8 @@
 //! Writes the snapshot of a model one batch at a time, and checks each batch as a part.
 //!
 //! Serde cannot pause a serialization. To go on with a clone, the writer serializes it again and passes over the elements
-//! that it has written. Each such round adds an eighth to the snapshot, so an element is passed over about eight times,
-//! which costs less than encoding it once.
+//! that it has written. A round's batches wait in memory, so each round adds about an eighth of the whole snapshot. An
+//! element is then passed over about four times, which costs less than encoding it once.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -58,8 +58,11 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
             self.stage = match &mut self.stage {
                 Stage::Cloned(model) => {
                     let Some(model) = model.take() else { return false };
-                    match Survey::total(&model).and_then(|_| InParts::of_clone(&model)) {
-                        Some(parts) => Stage::InParts(Box::new(InParts { model: Some(model), ..parts })),
+                    match Survey::total(&model).and_then(|it| Some((it.encoded, InParts::of_clone(&model)?)))
+                    {
+                        Some((expected_len, parts)) => {
+                            Stage::InParts(Box::new(InParts { model: Some(model), expected_len, ..parts }))
+                        }
                         None => Stage::Whole(match self.search.walk(&model).finish() {
                             Ok(()) => snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict),
                             Err(problem) => snapshot::Writer::failed(&problem),
@@ -274,6 +277,8 @@ struct InParts<M> {
     plan: Plan,
     /// The clone from which the remaining batches are encoded.
     model: Option<M>,
+    /// The estimated length of the clone's encoding.
+    expected_len: u64,
     /// The next batches, of one hole or of several.
     batches: VecDeque<Batch>,
     /// The number of the current hole, and of its elements that are written. `None` before its head.
@@ -295,7 +300,19 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
         let plan = Plan::of(model)?;
         plan.check(model)?;
         let (batches, hole, position, keys, ready, offset, len, checksum) = Default::default();
-        Some(Self { plan, model: None, batches, hole, position, keys, ready, offset, len, checksum })
+        Some(Self {
+            plan,
+            model: None,
+            expected_len: 0,
+            batches,
+            hole,
+            position,
+            keys,
+            ready,
+            offset,
+            len,
+            checksum,
+        })
     }
 
     /// Encodes all batches at once. Gives up after `budget` bytes, because the first elements may have been the smallest.
@@ -369,7 +386,9 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
             return Ok(Some(Vec::new()));
         }
         if let Some(model) = self.model.as_ref().filter(|_| self.batches.is_empty()) {
-            self.batches = Encoder::run(model, path, position, skeleton.batch_len(), LONG.max(self.len / 8))?;
+            // The estimate comes from a few elements, so a round adds at most as much as all earlier rounds.
+            let budget = (self.expected_len / 8).clamp(self.len / 8, self.len).max(LONG);
+            self.batches = Encoder::run(model, path, position, skeleton.batch_len(), budget)?;
         }
         let batch = self.batches.pop_front().filter(|it| position + it.marks.len() as u64 <= *len);
         let batch = batch
