@@ -142,9 +142,9 @@ impl Decoder {
         self.max_frame = max_frame;
     }
 
-    /// Frees the buffer if it is empty.
-    pub(crate) fn release(&mut self) {
-        self.input.release();
+    /// Returns the buffer, so that connections can share a pool of allocations.
+    pub(crate) const fn input(&mut self) -> &mut Input {
+        &mut self.input
     }
 
     /// Returns the whole length of the next frame, if its header has arrived and is within the limit.

@@ -30,7 +30,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use self::calls::InProgress;
 use self::connection::{Connection, Stage};
@@ -83,6 +83,9 @@ pub struct Door {
     uploads: VecDeque<LinkId>,
     /// Whether a connection takes input again that it has declined before.
     has_input_left: bool,
+    /// The input buffers that no connection has at present. A new buffer must be zeroed, which takes too long to do it
+    /// for each request. Each tick frees them, so an idle door holds none.
+    spares: Vec<BytesMut>,
 
     calls: Tagged<InProgress>,
     last_tag: u64,
@@ -132,6 +135,7 @@ impl Door {
             starved: VecDeque::new(),
             uploads: VecDeque::new(),
             has_input_left: false,
+            spares: Vec::new(),
             calls: Tagged::default(),
             last_tag: 0,
             results: Vec::new(),
@@ -167,6 +171,7 @@ impl Door {
         self.take_results();
         if self.tick_at <= self.now {
             self.tick_at = self.now.saturating_add(TICK);
+            self.spares.clear();
             self.tick();
             self.topics.tick(self.now);
         }
@@ -273,7 +278,7 @@ impl Door {
                 }
                 self.join_line(connection);
                 self.ask_for_upload(connection);
-                connection.pipe.decoder.release();
+                connection.pipe.decoder.input().give_back(&mut self.spares, count);
                 if connection.has_declined_input && connection.wants_input() {
                     (connection.has_declined_input, self.has_input_left) = (false, true);
                 }
@@ -302,6 +307,7 @@ impl Door {
 
     fn forget(&mut self, link: LinkId) {
         let Some(mut connection) = self.connections.remove(&link) else { return };
+        self.spares.truncate(self.connections.len());
         self.strangers.remove(&link);
         self.release(&mut connection);
         self.totals.output -= connection.pipe.held();
@@ -341,7 +347,8 @@ impl Endpoint for Door {
         if connection.has_declined_input {
             return None;
         }
-        // The step frees the buffer again if nothing comes.
+        connection.pipe.decoder.input().lend(&mut self.spares);
+        // The step takes the buffer back if nothing comes.
         if !mem::replace(&mut connection.is_stirred, true) {
             self.stirred.push(link);
         }
