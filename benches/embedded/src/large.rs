@@ -39,10 +39,9 @@ fn obey<D: Spawn>(runtime: &Runtime, node: &Node<Map, D>, words: &[&str]) -> Res
             Vec::new()
         }
         ["rest"] => {
+            // The slow commands of the fill make a snapshot due. If that began later, the measured one would wait for it.
             leadership(runtime, node)?;
-            while runtime.block_on(node.status())?.saves.under_way {
-                thread::sleep(Duration::from_millis(10));
-            }
+            runtime.block_on(node.snapshot())?;
             Vec::new()
         }
         ["snapshot", len] => {

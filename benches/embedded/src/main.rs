@@ -77,9 +77,14 @@ fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
 }
 
 fn main() -> Result<()> {
-    // Each tokio node gets a worker, as it would have in its own process.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Each tokio node gets a worker, as it would have in its own process. Beside etcd, which has a thread for each
+    // processor, all processes have tokio's default, which is the same.
+    if !arguments.get(1).is_some_and(|case| case == "etcd" || case == "kv") {
+        builder.worker_threads(3);
+    }
+    let runtime = builder.enable_all().build()?;
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["mio", ref case @ ..] => run::<Mio>(&runtime, case),
         ["tokio", ref case @ ..] => run::<Tokio>(&runtime, case),
