@@ -71,20 +71,24 @@ impl<T> Clerk<T> {
         let (deadline, is_read) = (self.now.saturating_add(timeout), call.is_read());
         let ordinal = if is_read { self.doubts.awaited } else { self.last_ordinal };
         let kind = (self.config.starts_slowly && call.is_command()).then(|| Kind::of_command(call.payload()));
-        let (is_held, may_batch) = (is_read && ordinal > self.doubts.settled, self.may_batch(&call));
+        let (is_held, may_join_run) = (is_read && ordinal > self.doubts.settled, self.may_join_run(&call));
         let pending = |tag, call| Pending { ordinal, kind, ..Pending::new(Some(tag), call, deadline) };
         match self.lane(&call) {
             Some(lane) if is_held || !lane.queue.is_empty() || !lane.may_send(kind) => {
                 lane.queue.push_back(pending(tag, call))
             }
-            _ if may_batch => self.batch((tag, call), (deadline, ordinal, kind), out),
+            _ if may_join_run => self.join_run((tag, call), (deadline, ordinal, kind), out),
             _ => self.depart(pending(tag, call), out),
         }
     }
 
     fn depart(&mut self, mut pending: Pending<T>, out: &mut Vec<Action<T>>) {
-        if let Some(tag) = pending.tag.take_if(|_| self.may_batch(&pending.call)) {
-            return self.batch((tag, pending.call), (pending.deadline, pending.ordinal, pending.kind), out);
+        if let Some(tag) = pending.tag.take_if(|_| self.may_join_run(&pending.call)) {
+            return self.join_run(
+                (tag, pending.call),
+                (pending.deadline, pending.ordinal, pending.kind),
+                out,
+            );
         }
         let now = self.now;
         pending.departure =

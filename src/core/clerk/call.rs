@@ -45,6 +45,7 @@ impl Call {
     }
 
     /// Returns whether the call has a command for the state machine.
+    #[inline]
     pub(crate) const fn is_command(&self) -> bool {
         match self {
             Self::Write(_) | Self::WriteUntilKnown(_) => true,
@@ -54,6 +55,7 @@ impl Call {
     }
 
     /// Returns whether the call is a linearizable read or a barrier.
+    #[inline]
     pub(crate) const fn is_read(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Other(Request::Read(_) | Request::Barrier))
     }

@@ -86,11 +86,10 @@ impl<T> Clerk<T> {
         if awaited > self.doubts.settled {
             let begun = self.sent.values().chain(&self.backing_off).chain(&self.unnumbered).chain(&self.held);
             let writes = begun.filter(|it| it.call.is_command()).chain(self.writes.queue.front());
-            let batched =
-                self.batches.write_ordinals().filter(|_| !planted!("read-overtakes-a-batch")).take(1);
+            let in_runs = self.runs.first_write_ordinal().filter(|_| !planted!("read-overtakes-a-run"));
             let first = writes
                 .map(|it| it.ordinal)
-                .chain(batched)
+                .chain(in_runs)
                 .chain(self.doubts.open.map(|it| it.lowest_ordinal))
                 .min();
             self.doubts.settled = first.map_or(self.last_ordinal, |first| first - 1);

@@ -125,6 +125,7 @@ impl<T> Lane<T> {
     }
 
     /// Returns how many further calls the queue takes.
+    #[inline]
     pub(super) fn room(&self) -> usize {
         if !self.is_overloaded() || planted!("overloaded-clerk-takes-all") {
             return usize::MAX;

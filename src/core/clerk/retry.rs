@@ -25,13 +25,13 @@ impl<T> Clerk<T> {
     /// Handles the end of attempt `id`: finishes its call, or schedules a retry. `outcome` is `None` if the
     /// attempt never reached its node.
     pub(super) fn end_attempt(&mut self, id: AttemptId, outcome: Option<Outcome>, out: &mut Vec<Action<T>>) {
-        let (mut pending, outcome) = match (self.sent.remove(id), self.unbatch(id), outcome) {
-            // The node has lost its leadership under a batch, and will forward the next attempt.
+        let (mut pending, outcome) = match (self.sent.remove(id), self.leave_run(id), outcome) {
+            // The node has lost its leadership under a run, and will forward the next attempt.
             (_, Some(call), Some(Outcome::Refused(Refused::NotLeader(_)))) => {
                 (call, Some(Outcome::Refused(Refused::NoLeader)))
             }
             (Some(call), _, outcome) | (_, Some(call), outcome) => (call, outcome),
-            (None, None, outcome) => return self.end_batch(id, outcome, out),
+            (None, None, outcome) => return self.end_run(id, outcome, out),
         };
         // A closed clerk retries nothing, except to find a node at which it can close its session.
         let is_seeking = pending.is_own_close()
@@ -103,7 +103,7 @@ impl<T> Clerk<T> {
 
     /// Ends a call with `error`, unless an earlier attempt may have run, and a node with a newer build could tell.
     pub(super) fn reject(&mut self, id: AttemptId, error: CallError, out: &mut Vec<Action<T>>) {
-        if let Some(first_attempt) = self.unbatch(id) {
+        if let Some(first_attempt) = self.leave_run(id) {
             return self.fail(Pending { error, ..first_attempt }, out);
         }
         let Some(pending) = self.sent.get_mut(id) else { return };

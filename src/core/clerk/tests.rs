@@ -321,53 +321,52 @@ fn write_until_known_outlasts_a_final_refusal_only_while_it_is_in_doubt() {
     }
 }
 
-/// Returns a clerk that batches calls, with the writes 1 and 2 in its open batch. They are the attempts 3 and 4.
-fn batching(takes_batches: bool) -> Clerk {
+/// Returns a clerk that forms runs, with the writes 1 and 2 in its open run. They are the attempts 3 and 4.
+fn with_open_run(takes_runs: bool) -> Clerk {
     let mut clerk = opened();
-    clerk.config.batch_bytes = 1_000;
-    clerk.begin_step(0, takes_batches);
+    clerk.config.run_bytes = 1_000;
+    clerk.begin_step(0, [takes_runs; 2]);
     assert_eq!(requests([write(&mut clerk, 1), write(&mut clerk, 2)].concat()), []);
     clerk
 }
 
 fn seal(clerk: &mut Clerk) -> Vec<Action<u64>> {
     let mut out = Vec::new();
-    clerk.seal(batches::WRITES, &mut out);
+    clerk.seal(runs::WRITES, &mut out);
     out
 }
 
 #[test]
-fn batch_leaves_as_one_request_only_at_a_node_that_takes_batches() {
-    assert!(
-        matches!(&requests(seal(&mut batching(true)))[..], [Request::Batch(it)] if it.members.len() == 2)
-    );
-    assert_eq!(writes(&seal(&mut batching(false))), [(1, SESSION, 2, 2), (1, SESSION, 3, 2)]);
+fn run_leaves_as_one_request_only_at_a_node_that_takes_runs() {
+    assert!(matches!(&requests(seal(&mut with_open_run(true)))[..], [Request::Run(it)] if it.len() == 2));
+    assert_eq!(writes(&seal(&mut with_open_run(false))), [(1, SESSION, 2, 2), (1, SESSION, 3, 2)]);
 }
 
 #[test]
-fn command_of_another_session_joins_the_batch_and_keeps_its_number_when_that_fails() {
+fn command_of_another_session_joins_the_run_and_keeps_its_number_when_that_fails() {
     let (mut clerk, foreign) =
-        (batching(true), Request::Once { session: 77, seq: 9, ack: 9, command: "a".into() });
+        (with_open_run(true), Request::Once { session: 77, seq: 9, ack: 9, command: "a".into() });
     assert_eq!(requests(clerk.step(0, Event::Call { tag: 3, call: Call::Other(foreign.clone()) })), []);
     assert!(
-        matches!(&requests(seal(&mut clerk))[..], [Request::Batch(it)] if it.members[2].request == foreign)
+        matches!(&requests(seal(&mut clerk))[..], [Request::Run(it)] if it.requests().last().as_ref() == Some(&foreign))
     );
     assert_eq!(requests(answer(&mut clerk, 6, Outcome::Undetermined)).last(), Some(&foreign));
 }
 
 #[test]
-fn batch_leaves_when_it_is_full_and_before_a_write_that_is_too_long_for_it() {
+fn run_leaves_when_it_is_full_and_before_a_write_that_is_too_long_for_it() {
     for (len, sent) in [(1, 0), (999, 1), (1_000, 2)] {
-        let actions = batching(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });
+        let actions =
+            with_open_run(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });
         let requests = requests(actions);
         assert_eq!(requests.len(), sent);
-        assert!(requests.first().is_none_or(|it| matches!(it, Request::Batch(_))));
+        assert!(requests.first().is_none_or(|it| matches!(it, Request::Run(_))));
     }
 }
 
 #[test]
-fn replies_to_a_batch_end_its_calls_and_are_acknowledged_by_the_next_write() {
-    let (mut clerk, mut done) = (batching(false), Vec::new());
+fn replies_to_a_run_end_its_calls_and_are_acknowledged_by_the_next_write() {
+    let (mut clerk, mut done) = (with_open_run(false), Vec::new());
     let room = opened().room().bytes;
     seal(&mut clerk);
     let answers = [(3, reply()), (4, reply())].into_iter();
@@ -378,10 +377,10 @@ fn replies_to_a_batch_end_its_calls_and_are_acknowledged_by_the_next_write() {
 }
 
 #[test]
-fn members_of_a_failed_batch_are_sent_again_singly_under_their_numbers() {
+fn calls_of_a_failed_run_are_sent_again_singly_under_their_numbers() {
     let deposed = Outcome::Refused(Refused::NotLeader(NodeId(9)));
     for outcome in [Outcome::Unreadable("?".into()), Outcome::Undetermined, deposed] {
-        let mut clerk = batching(true);
+        let mut clerk = with_open_run(true);
         seal(&mut clerk);
         let numbers = Vec::from_iter(writes(&answer(&mut clerk, 5, outcome)).iter().map(|it| it.2));
         assert_eq!(numbers, [2, 3]);
@@ -389,7 +388,7 @@ fn members_of_a_failed_batch_are_sent_again_singly_under_their_numbers() {
 }
 
 #[test]
-fn closed_clerk_refuses_the_calls_of_its_open_batch() {
-    let actions = batching(true).step(0, Event::Close);
+fn closed_clerk_refuses_the_calls_of_its_open_run() {
+    let actions = with_open_run(true).step(0, Event::Close);
     assert_eq!(actions[..2], [1, 2].map(|tag| failed(tag, CallError::Refused(Refused::Stopping))));
 }

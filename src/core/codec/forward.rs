@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::frame::FrameError;
 use crate::raft::NodeId;
+use crate::replica::run::Run;
 use crate::replica::{Outcome, Refused, Request, SessionError, Signed};
 use crate::time::Micros;
 
@@ -79,6 +80,8 @@ impl Forwarded {
             Request::Block { is_query, waited, .. } => (9, u64::from(*is_query), *waited, 0),
             Request::Unblock => (10, 0, 0, 0),
             Request::Part { offset, len, .. } => (11, *offset, *len, 0),
+            // Kind 12 is sent only from cluster version 12 on.
+            Request::Run(run) if run.has_writes() => (12, run.first(), 0, 0),
             // The remaining requests are never forwarded. They map to kind 5, which `unpack` rejects.
             Request::ReadLocal(_)
             | Request::Reconfigure(_)
@@ -87,7 +90,7 @@ impl Forwarded {
             | Request::Barrier
             | Request::ReadIndex
             | Request::Signed(_)
-            | Request::Batch(_)
+            | Request::Run(_)
             | Request::Wrapped(_) => (5, 0, 0, 0),
         };
         let (owner, len) = (self.request.owner(), self.packed_len());
@@ -141,6 +144,7 @@ impl Forwarded {
                 9 if session <= 1 => Request::Block { command: data, is_query: session == 1, waited: seq },
                 10 if data.is_empty() => Request::Unblock,
                 11 => Request::Part { offset: session, len: seq, bytes: data },
+                12 => Request::Run(Run::of_peer(session, data).ok_or(MALFORMED)?),
                 _ => return Err(MALFORMED),
             };
             if owner.is_some() {

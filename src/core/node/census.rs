@@ -48,6 +48,7 @@ pub fn switches(options: &Options) -> [(&'static str, bool); 13] {
         max_tracked_keys,
         prefers_snapshots,
         advice,
+        cluster_version: _,
     } = *options;
     [
         ("thrifty", is_thrifty),
@@ -71,6 +72,7 @@ pub fn switches(options: &Options) -> [(&'static str, bool); 13] {
 pub fn draw(rng: &mut Rng) -> Options {
     let mut is_on = || rng.chance(1, 2);
     Options {
+        cluster_version: crate::raft::CLUSTER_VERSION,
         is_thrifty: is_on(),
         gathering: if is_on() { 3_000 } else { 0 },
         replies_in_chunks: is_on(),

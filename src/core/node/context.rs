@@ -20,7 +20,7 @@ use super::network::links::Links;
 use super::outbox::Outbox;
 use super::{Config, Member, Options, Phase};
 use crate::budget::MemoryBudget;
-use crate::raft::{CLUSTER_VERSION, LogIndex, NodeId, Raft, Role, Term, Version};
+use crate::raft::{LogIndex, NodeId, Raft, Role, Term, Version};
 use crate::replica::{Outline, Program, Replica, ReplicaRestorer, StateKind, StateMachine, Supervisor};
 use crate::storage::{ClusterId, Identity};
 use crate::time::Now;
@@ -146,7 +146,7 @@ impl Situation {
 
     /// Returns the newest cluster version and feature level that this build supports.
     pub(super) const fn can_do(&self) -> Version {
-        Version::new(CLUSTER_VERSION, self.feature_level)
+        Version::new(self.options.cluster_version, self.feature_level)
     }
 
     pub(super) const fn defers_heavy_work(&self) -> bool {

@@ -145,6 +145,7 @@
 //! | `queue.rs` | the queues in which reads and writes wait to be sent |
 //! | `forward.rs` | the frames that carry requests to the leader and replies back |
 //! | `delegated.rs` | the leader's handling of requests that peers have forwarded |
+//! | `runs.rs` | the outcomes of calls that travel together as one request |
 //! | `receipts.rs` | flow control for large replies to a follower |
 //! | `refusals.rs` | refuses the rest of a pipeline after a refused write |
 //! | `uploads.rs` | uploads a command that is too large for one frame to the leader |
@@ -163,6 +164,7 @@ mod reads;
 mod receipts;
 mod redis;
 mod refusals;
+mod runs;
 #[cfg(test)]
 mod tests;
 mod uploads;
@@ -182,7 +184,7 @@ use self::refusals::Refusals;
 use self::writes::Writes;
 use super::context::{Context, Scene};
 use super::outbox::Outbox;
-use super::{Action, Counters, LinkId, RequestId};
+use super::{Action, LinkId, RequestId};
 use crate::codec::forward::Answered;
 use crate::raft::{self, NodeId, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, Outcome, Refused, Request, StateMachine, Tag};
@@ -194,8 +196,6 @@ pub(super) use self::forward::{BATCH_BYTES, batches};
 /// All requests that are in progress at this node, from its own clients and from peers.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// The number of batched calls in the replica (`replica/batch.rs`).
-    batched: usize,
     /// The outcomes that the clerk of an embedded node has not taken yet, by attempt.
     for_clerk: Vec<(u64, Outcome)>,
     writes: Writes,
@@ -238,7 +238,7 @@ pub(super) enum Destination {
 fn write_len(request: &Request) -> usize {
     match request {
         _ if !request.is_write() || request.is_block() => 0,
-        Request::Batch(batch) => batch.log_bytes(),
+        Request::Run(run) => run.log_bytes(),
         _ => request.payload().len() + ENTRY_OVERHEAD,
     }
 }
@@ -266,7 +266,7 @@ impl Requests {
     /// Returns the number of requests in progress, not counting blocking commands that wait at the leader.
     pub(super) fn in_progress(&self) -> usize {
         let delegated = self.delegated.len() - self.blocked.of_peers.len();
-        self.writes.len() + self.reads.len() + delegated + self.long.asked() + self.batched
+        self.writes.len() + self.reads.len() + delegated + self.long.asked()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -311,22 +311,6 @@ impl Requests {
     #[inline]
     pub(super) fn take_due(&mut self, now: Micros) -> bool {
         self.expires.take_if(|at| *at <= now).is_some()
-    }
-
-    /// Takes note of the batched calls that are `open` in the replica, and takes the outcomes of those that have `ended`.
-    #[inline]
-    pub(super) fn follow_batches(
-        &mut self,
-        open: usize,
-        ended: &mut Vec<(u64, Outcome)>,
-        counters: &mut Counters,
-    ) {
-        self.batched = open;
-        if !ended.is_empty() {
-            counters.undetermined +=
-                ended.iter().filter(|it| matches!(it.1, Outcome::Undetermined)).count() as u64;
-            self.for_clerk.append(ended);
-        }
     }
 
     /// Returns the outcomes that the clerk of an embedded node has not taken yet, by attempt.
@@ -530,7 +514,6 @@ impl Requests {
         self.refuse_chunks(cx.out);
         if replica_too {
             self.end_all_delegated();
-            self.batched = 0;
         }
     }
 }

@@ -289,11 +289,9 @@ impl<S: StateMachine> Node<S> {
         if let Some(sample) = self.situation.program.and_then(|_| member.replica.take_sample()) {
             self.out.start(Work::Fingerprint(sample));
         }
-        self.requests.follow_batches(
-            member.replica.open_members(),
-            member.replica.ended_members(),
-            &mut self.out.counters,
-        );
+        if !member.replica.ended_calls().is_empty() {
+            self.requests.end_calls(member.replica.ended_calls(), &mut self.out.counters);
+        }
         // Take the pub/sub messages before handling the replies, because the reply to a barrier guarantees that
         // all earlier messages have been delivered.
         if self.listeners.take_messages(&mut lend!(self)) {

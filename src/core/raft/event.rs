@@ -1,6 +1,7 @@
 //! The input of a step: the events that the embedder reports to the Raft core.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 
@@ -28,6 +29,14 @@ pub enum Event {
         proposal: ProposalId,
         /// The command to append, as opaque bytes.
         data: Bytes,
+    },
+    /// Append one or more commands at consecutive indexes, or none of them. Answered in the same step by one `Proposed`,
+    /// which has the first index, or by `ProposalRefused`.
+    ProposeAll {
+        /// An id chosen by the embedder. The core only echoes it in the answer.
+        proposal: ProposalId,
+        /// The commands to append, as opaque bytes. An empty list counts as one empty command.
+        commands: Vec<Bytes>,
     },
     /// Change the membership (dissertation §4). Answered in the same step by `Proposed` or `ProposalRefused`.
     ///

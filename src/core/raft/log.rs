@@ -33,6 +33,9 @@ const CACHE_SIZE: usize = 4;
 /// The number of most recent runs that a lookup scans linearly before it falls back to binary search.
 const RECENT: usize = 3;
 
+/// The number of entries from which a run is long.
+const LONG_RUN: u64 = 32;
+
 /// The maximum number of entries in `tail` before they are turned into a run. The limit bounds the time of a
 /// linear scan within a run.
 const MAX_TAIL: usize = 1024;
@@ -290,6 +293,14 @@ impl Log {
         }
     }
 
+    /// Returns the last index of the run that begins at `from`, if there is one and it has many entries. Handing such a run out
+    /// on its own is cheaper than copying it together with the next. Returns the highest index otherwise.
+    #[inline]
+    pub(super) fn end_of_long_run(&self, from: LogIndex) -> LogIndex {
+        let run = self.chunks.get(self.chunk_index(from)).map(|it| &it.run);
+        run.filter(|it| it.from == from && it.to - from >= LONG_RUN).map_or(LogIndex::MAX, |it| it.to)
+    }
+
     #[inline(never)]
     fn copy(&mut self, from: LogIndex, to: LogIndex) -> Entries {
         if from > to.min(self.last.index) {
@@ -306,6 +317,7 @@ impl Log {
     }
 
     /// Appends an entry, whose index must directly follow the last index of the log.
+    #[inline]
     pub(super) fn push(&mut self, entry: Entry) {
         test_assert!(entry.id.index == self.last.index + 1);
         if self.tail.len() == MAX_TAIL {

@@ -35,6 +35,10 @@ impl Raft {
                 Leader(_) => self.on_propose(*proposal, mem::take(data), out),
                 Follower | PreCandidate(_) | Candidate(_) => self.refuse_proposal(*proposal, out),
             },
+            Event::ProposeAll { proposal, commands } => match &self.state {
+                Leader(_) => self.on_propose_all(*proposal, mem::take(commands), out),
+                Follower | PreCandidate(_) | Candidate(_) => self.refuse_proposal(*proposal, out),
+            },
             Event::Reconfigure { proposal, change } => match &self.state {
                 Leader(_) => self.on_reconfigure(*proposal, change, out),
                 Follower | PreCandidate(_) | Candidate(_) => self.refuse_proposal(*proposal, out),

@@ -65,11 +65,11 @@ impl Backlog {
         self.runs.iter().flat_map(|run| run.iter()).skip(self.taken)
     }
 
-    /// Removes the oldest entry from the backlog.
-    pub(super) fn take_one(&mut self) {
+    /// Removes the oldest `count` entries from the backlog, which must all be in its first run.
+    pub(super) fn take(&mut self, count: usize) {
         let Some(run) = self.runs.front() else { return };
-        self.taken += 1;
-        self.len -= 1;
+        self.taken += count;
+        self.len -= count;
         if self.taken == run.len() {
             self.runs.pop_front();
             self.taken = 0;
@@ -83,7 +83,7 @@ impl Backlog {
             return false;
         }
         while self.runs.front().and_then(|run| run.get(self.taken)).is_some_and(|it| it.id.index <= index) {
-            self.take_one();
+            self.take(1);
         }
         true
     }

@@ -2,7 +2,7 @@
 //!
 //! A keyed call is a [`Request::Once`] whose session is in a range that no session has. That number holds the key's lifetime,
 //! and `seq` and `ack` hold the key's hash. So all layers between the caller and the state treat the call as they treat any
-//! other write that is safe to repeat: batches, forwarding, fragments, doors and voids. `session/keys.rs` keeps the replies.
+//! other write that is safe to repeat: runs, forwarding, fragments, doors and voids. `session/keys.rs` keeps the replies.
 //!
 //! ```text
 //! session  owner, 16 bits | 0xfffe       | seconds, 32 bits
@@ -67,12 +67,14 @@ impl Key {
 
     /// Returns the request that runs `command` under this key.
     pub fn request(self, command: Bytes) -> Request {
-        Request::Once {
-            session: self.session(),
-            seq: self.hash as u64,
-            ack: (self.hash >> 64) as u64,
-            command,
-        }
+        let [session, seq, ack] = self.numbers();
+        Request::Once { session, seq, ack, command }
+    }
+
+    /// Returns the `session`, the `seq` and the `ack` of that request.
+    #[inline]
+    pub fn numbers(self) -> [u64; 3] {
+        [self.session(), self.hash as u64, (self.hash >> 64) as u64]
     }
 
     fn session(self) -> SessionId {

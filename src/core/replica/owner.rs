@@ -96,12 +96,14 @@ impl Owner {
 
     /// Splits the session id of a request into the owner and the plain session id. `long` is the request's
     /// 128-bit owner hash, if it has one.
+    #[inline]
     pub(super) fn of_claim(claim: SessionId, long: Option<u128>) -> (Self, SessionId) {
         (Self { short: (claim >> INDEX_BITS) as u16, long }, claim & ((1 << INDEX_BITS) - 1))
     }
 
     /// Extracts the owner from a session's nonce. A nonce without the `MARK` prefix belongs to the default
     /// user.
+    #[inline]
     pub(super) fn of_nonce(nonce: &[u8]) -> Self {
         let Some(short) = nonce.strip_prefix(MARK).and_then(<[u8]>::first_chunk) else {
             return Self::default();
@@ -118,6 +120,7 @@ impl Owner {
 
     /// Returns whether a request from `other` may use a session of this owner. The 128-bit hashes are compared
     /// only if both sides have one.
+    #[inline]
     pub(super) fn admits(self, other: Self) -> bool {
         self.short == other.short && self.long.zip(other.long).is_none_or(|(ours, theirs)| ours == theirs)
     }

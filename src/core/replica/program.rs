@@ -1,6 +1,8 @@
 //! What a node needs to know of a user's program, in order to guard it against its own later builds
 //! (`node/guards/builds/`). The Redis store has no such description, because its golden files freeze what it does.
 
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -27,8 +29,8 @@ pub struct Program {
     pub demands: fn(&[u8], Version) -> Result<Demands, String>,
     /// Returns the name of a command or a query, unless it is CBOR.
     pub name: fn(&[u8]) -> Option<&[u8]>,
-    /// Returns a hash of a command without its data, much faster than `demands`.
-    pub skeleton: fn(&[u8]) -> Option<u64>,
+    /// Returns a hash of a command without its data, much faster than `demands`. The given names are no data.
+    pub skeleton: fn(&[u8], &Names) -> Option<u64>,
     /// Passes on the forms that a command may have had in other builds, which lack some of its unused fields, until the function
     /// returns `true`. No form has marks. The first has all fields, and the second, if there is any, has no unused field.
     pub each_form: EachForm,
@@ -45,10 +47,56 @@ pub(super) type EachForm = fn(&[u8], &mut dyn FnMut(&[u8]) -> bool);
 pub struct Demands {
     /// A hash for each variant, field and type that the command uses. Equal sets have the same order.
     pub all: Vec<u64>,
-    /// Whether all commands with the same skeleton have these demands.
-    pub follow_from_skeleton: bool,
+    /// All commands with the same skeleton have these demands, if that skeleton was made with at least these names. `None`
+    /// means that no skeleton shows the demands.
+    pub names: Option<Names>,
     /// The number of bytes at the start of the command that another build needs for its `check`.
     pub sample_len: usize,
+}
+
+/// Texts that stand in the place of a value and are no data, such as the variants without content.
+#[derive(Debug, Default)]
+pub struct Names {
+    /// A bit for the length of each name, so that most data needs no search.
+    lengths: u64,
+    texts: BTreeSet<Box<[u8]>>,
+}
+
+impl Names {
+    /// The number of names from which all are forgotten.
+    const MAX: usize = 4096;
+
+    /// Adds `name`, or returns `false` if it is too long.
+    pub(crate) fn add(&mut self, name: &[u8]) -> bool {
+        let bit = Self::bit_of(name);
+        if bit != 0 {
+            self.lengths |= bit;
+            self.texts.insert(name.into());
+        }
+        bit != 0
+    }
+
+    pub(crate) fn add_all(&mut self, other: Self) {
+        if self.texts.len() >= Self::MAX {
+            *self = Self::default();
+        }
+        self.lengths |= other.lengths;
+        self.texts.extend(other.texts);
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.lengths == 0
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, text: &[u8]) -> bool {
+        self.lengths & Self::bit_of(text) != 0 && self.texts.contains(text)
+    }
+
+    #[inline]
+    const fn bit_of(text: &[u8]) -> u64 {
+        if text.len() < 64 { 1 << text.len() } else { 0 }
+    }
 }
 
 /// Hashes of the names of a program's commands, and of its state's fields. An empty list means that they are unknown.

@@ -142,17 +142,23 @@ impl<S: StateMachine> Replica<S> {
     /// (see `count_lag`).
     #[inline]
     pub(super) fn must_queue(&mut self, request: &Request) -> bool {
-        !self.queue.requests.is_empty()
-            || self.rehearsals.are_offered
-            || self.blocked.has_turns()
-            || self.machine.applied.index < self.queue.queues_until
+        self.must_queue_all()
             || ((self.kind().is_script)(command_of(request)) && self.scripts.runner.is_some())
             || self.needs_parts(request)
-            || self.is_state_stalled()
             || !self.is_light_on_memory(request)
             // A write that makes later writes wait must go through the queue too. Only there is the index of
             // its entry known before the next request is handled.
             || self.count_lag(request)
+    }
+
+    /// Returns whether any write must go through the queue at the moment, whatever its command is.
+    #[inline]
+    pub(super) fn must_queue_all(&self) -> bool {
+        !self.queue.requests.is_empty()
+            || self.rehearsals.are_offered
+            || self.blocked.has_turns()
+            || self.machine.applied.index < self.queue.queues_until
+            || self.is_state_stalled()
     }
 
     /// Makes all writes wait in the queue until every entry that is currently in the log has been applied.

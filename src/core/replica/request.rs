@@ -114,8 +114,8 @@ pub enum Request {
         /// The contents of this fragment.
         bytes: Bytes,
     },
-    /// Many calls at once. Only an embedded leader creates this variant, for itself.
-    Batch(alloc::sync::Arc<super::batch::Batch>),
+    /// Many calls at once. Only an embedded node creates this variant, and it forwards one from cluster version 12 on.
+    Run(super::run::Run),
 }
 
 /// A write together with the identity of its sender: the user who owns the session, the node that forwarded the
@@ -146,7 +146,7 @@ pub struct Wrapped(pub(crate) Bytes);
 impl Request {
     /// Returns whether the outcome of this request would come from the user's state.
     pub(crate) fn needs_state(&self) -> bool {
-        matches!(self, Self::Read(_) | Self::ReadLocal(_) | Self::Batch(_)) || self.command_within().is_some()
+        matches!(self, Self::Read(_) | Self::ReadLocal(_) | Self::Run(_)) || self.command_within().is_some()
     }
 
     /// Returns the bytes that the request carries, such as its command, query or nonce. Returns an empty slice
@@ -158,6 +158,7 @@ impl Request {
             Self::Once { command, .. } | Self::Block { command, .. } => command,
             Self::Wrapped(Wrapped(data)) | Self::Part { bytes: data, .. } => data,
             Self::OpenSession { nonce } => nonce,
+            Self::Run(run) => run.data(),
             Self::CloseSession { .. }
             | Self::Reconfigure(_)
             | Self::Transfer(_)
@@ -167,7 +168,6 @@ impl Request {
             | Self::NextPiece
             | Self::DropPieces
             | Self::Unblock
-            | Self::Batch(_)
             | Self::Signed(_) => &[],
         }
     }
@@ -176,6 +176,12 @@ impl Request {
     #[inline]
     pub(crate) fn command(&self) -> Option<&Bytes> {
         if let Self::Write(command) | Self::Once { command, .. } = self.bare() { Some(command) } else { None }
+    }
+
+    /// Returns the session, the sequence number and the acknowledgement of a `Once` request.
+    #[inline]
+    pub(crate) const fn numbers(&self) -> Option<[u64; 3]> {
+        if let Self::Once { session, seq, ack, .. } = *self.bare() { Some([session, seq, ack]) } else { None }
     }
 
     /// Like [`command`](Self::command), but also looks into a request that is already encoded as an entry.
@@ -224,7 +230,7 @@ impl Request {
             | Self::Wrapped(_)
             | Self::Block { .. }
             | Self::Amend(_) => true,
-            Self::Batch(batch) => batch.has_writes(),
+            Self::Run(run) => run.has_writes(),
             Self::Read(_)
             | Self::Barrier
             | Self::ReadIndex
@@ -237,6 +243,11 @@ impl Request {
             | Self::Transfer(_)
             | Self::Raise(_) => false,
         }
+    }
+
+    #[inline]
+    pub(crate) const fn is_run(&self) -> bool {
+        matches!(self, Self::Run(_))
     }
 
     #[inline]

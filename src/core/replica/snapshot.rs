@@ -20,7 +20,6 @@
 //! state      the rest: what the state machine's view writes, or an exported database (see `durable/export.rs`)
 //! ```
 
-use alloc::sync::Arc;
 use alloc::vec::{self, Vec};
 use core::fmt;
 
@@ -71,7 +70,7 @@ pub(super) struct Head {
     header: Option<Vec<u8>>,
     parts: vec::IntoIter<Bytes>,
     version: Version,
-    sessions: vec::IntoIter<(SessionId, Arc<Session>)>,
+    sessions: vec::IntoIter<(SessionId, super::session::Shared)>,
     keys: KeysView,
 }
 
@@ -81,7 +80,7 @@ impl Head {
         clocks: Clocks,
         version: Version,
         catalog: &Catalog,
-        sessions: Vec<(SessionId, Arc<Session>)>,
+        sessions: Vec<(SessionId, super::session::Shared)>,
         keys: KeysView,
     ) -> Self {
         let form = match version {

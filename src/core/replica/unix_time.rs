@@ -42,6 +42,7 @@ impl UnixTime {
     /// If the last correction lowered the offset, the result does not jump back. It advances more slowly
     /// instead, until log time plus the new offset catches up. For example, after the offset drops by 500 ms,
     /// catching up takes 10 s.
+    #[inline]
     pub fn at(&self, log_ms: Millis) -> Millis {
         planted!("time-follows-clocks-backwards" => return log_ms.saturating_add_signed(self.offset));
         let passed = log_ms.saturating_sub(self.since);

@@ -1,5 +1,8 @@
 //! Lets the methods that `#[calls]` generates work on a handle.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
@@ -10,6 +13,7 @@ use quorate_core::typed::calls::Interface;
 use quorate_core::typed::{self, TypedMachine};
 
 use super::Handle;
+use super::writing::Writing;
 use crate::QueryWatch;
 use crate::driver::Driver;
 use crate::reply::CallFuture;
@@ -46,7 +50,8 @@ where
         manner: Manner,
         pick: Pick<M, T>,
     ) -> CallFuture<'a, T> {
-        Box::pin(async move { picked(Handle::write_as(self, command, manner).await, pick) })
+        let mut writing = Writing::<S>::new(&self.0.node, command, manner);
+        Box::pin(poll_fn(move |cx| Pin::new(&mut writing).poll(cx).map(|reply| picked(reply, pick))))
     }
 }
 

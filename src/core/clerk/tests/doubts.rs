@@ -37,7 +37,7 @@ fn hold(clerk: &mut Clerk, attempt: AttemptId) {
 }
 
 #[test]
-fn held_writes_go_on_in_the_order_of_their_numbers_and_before_any_batch() {
+fn held_writes_go_on_in_the_order_of_their_numbers_and_before_any_run() {
     for attempts in [[4, 5], [5, 4]] {
         let mut clerk = opened();
         for tag in 1..=3 {
@@ -46,7 +46,7 @@ fn held_writes_go_on_in_the_order_of_their_numbers_and_before_any_batch() {
         for attempt in attempts {
             hold(&mut clerk, attempt);
         }
-        clerk.config.batch_bytes = 1_000;
+        clerk.config.run_bytes = 1_000;
         write(&mut clerk, 4);
         assert_eq!(seal(&mut clerk), []);
         assert_eq!(writes(&answer(&mut clerk, 3, reply())), [(2, SESSION, 3, 3)]);
@@ -66,10 +66,10 @@ fn held_write_ends_at_its_timeout_and_a_write_until_known_goes_on() {
 }
 
 #[test]
-fn batched_write_remembers_whether_it_goes_on_until_its_outcome_is_known() {
+fn joined_write_remembers_whether_it_goes_on_until_its_outcome_is_known() {
     for (call, pending) in [(Call::Write("w".into()), 0), (Call::WriteUntilKnown("w".into()), 1)] {
         let mut clerk = opened();
-        clerk.config.batch_bytes = 1_000;
+        clerk.config.run_bytes = 1_000;
         clerk.step(0, Event::Call { tag: 1, call });
         seal(&mut clerk);
         clerk.step(0, Event::Lost { attempt: 3 });
@@ -79,9 +79,9 @@ fn batched_write_remembers_whether_it_goes_on_until_its_outcome_is_known() {
 }
 
 #[test]
-fn batched_write_settles_the_undetermined_write_that_it_acknowledges() {
+fn joined_write_settles_the_undetermined_write_that_it_acknowledges() {
     let mut clerk = in_doubt();
-    clerk.config.batch_bytes = 1_000;
+    clerk.config.run_bytes = 1_000;
     write(&mut clerk, 2);
     seal(&mut clerk);
     assert!(!clerk.may_read());
@@ -90,11 +90,11 @@ fn batched_write_settles_the_undetermined_write_that_it_acknowledges() {
 }
 
 #[test]
-fn only_a_member_that_was_batched_after_a_write_became_undetermined_settles_it() {
+fn only_a_member_that_was_joined_after_a_write_became_undetermined_settles_it() {
     let mut clerk = opened();
     write(&mut clerk, 1);
     clerk.step(0, Event::Lost { attempt: 3 });
-    clerk.config.batch_bytes = 1_000;
+    clerk.config.run_bytes = 1_000;
     write(&mut clerk, 2);
     answer(&mut clerk, 4, Outcome::Refused(Refused::DiskFull));
     write(&mut clerk, 3);

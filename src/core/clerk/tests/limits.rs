@@ -1,4 +1,4 @@
-//! Tests of the clerk's queues, of the window of its session, and of the limits on a batch.
+//! Tests of the clerk's queues, of the window of its session, and of the limits on a run.
 
 use super::*;
 use crate::replica::ENTRY_OVERHEAD;
@@ -68,17 +68,18 @@ fn window_grows_again_after_a_full_reply_cache_but_never_beyond_that_of_the_sess
 }
 
 #[test]
-fn batch_is_full_when_its_entries_reach_the_limit() {
+fn run_is_full_when_its_entries_reach_the_limit() {
     let fitting = 1_000 - 3 * ENTRY_OVERHEAD - 2;
     for (len, sent) in [(fitting - 1, 0), (fitting, 1)] {
-        let actions = batching(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });
+        let actions =
+            with_open_run(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });
         assert_eq!(requests(actions).len(), sent);
     }
 }
 
 #[test]
-fn each_run_of_replies_to_a_batch_is_a_sample_of_the_round_trip() {
-    let mut clerk = batching(false);
+fn each_run_of_replies_to_a_run_is_a_sample_of_the_round_trip() {
+    let mut clerk = with_open_run(false);
     clerk.forget_round_trips();
     clerk.step(900, Event::Call { tag: 3, call: Call::Write("w".into()) });
     seal(&mut clerk);
@@ -138,9 +139,9 @@ fn session_without_a_window_still_takes_one_write_at_a_time() {
 }
 
 #[test]
-fn batched_write_does_not_overtake_a_write_that_waits_for_the_session() {
+fn joined_write_does_not_overtake_a_write_that_waits_for_the_session() {
     let (mut clerk, mut out) = (clerk(), Vec::new());
-    clerk.config.batch_bytes = 1_000;
+    clerk.config.run_bytes = 1_000;
     write(&mut clerk, 1);
     let opened = Event::Answer { attempt: 1, outcome: Outcome::SessionOpened(SESSION) };
     clerk.step_into(0, [opened, Event::Call { tag: 2, call: Call::Write("late".into()) }], &mut out);
@@ -150,19 +151,19 @@ fn batched_write_does_not_overtake_a_write_that_waits_for_the_session() {
 }
 
 #[test]
-fn timer_sends_the_open_batch_and_the_next_batch_starts_empty() {
-    let mut clerk = batching(false);
+fn timer_sends_the_open_run_and_the_next_run_starts_empty() {
+    let mut clerk = with_open_run(false);
     assert_eq!(writes(&clerk.step(0, Event::Wake)).len(), 2);
     let call = Call::Write(vec![0; 999 - ENTRY_OVERHEAD].into());
     assert_eq!(requests(clerk.step(0, Event::Call { tag: 3, call })), []);
-    // A single call leaves as an ordinary request, even at a node that takes batches.
-    clerk.begin_step(0, true);
+    // A single call leaves as an ordinary request, even at a node that takes runs.
+    clerk.begin_step(0, [true; 2]);
     assert_eq!(writes(&seal(&mut clerk)), [(1, SESSION, 4, 2)]);
 }
 
 #[test]
-fn only_replies_end_batched_calls_and_take_them_out_of_the_load() {
-    let (mut clerk, mut done, mut out) = (batching(false), Vec::new(), Vec::new());
+fn only_replies_end_runed_calls_and_take_them_out_of_the_load() {
+    let (mut clerk, mut done, mut out) = (with_open_run(false), Vec::new(), Vec::new());
     clerk.forget_round_trips();
     seal(&mut clerk);
     let answers = [(3, reply()), (4, Outcome::Refused(Refused::Busy))].into_iter();
@@ -173,9 +174,9 @@ fn only_replies_end_batched_calls_and_take_them_out_of_the_load() {
 }
 
 #[test]
-fn eight_batched_replies_grow_a_shrunken_window_by_one_write() {
+fn eight_joined_replies_grow_a_shrunken_window_by_one_write() {
     let mut clerk = opened();
-    clerk.config.batch_bytes = 1_000;
+    clerk.config.run_bytes = 1_000;
     clerk.session.shrink_window(1);
     for attempt in 3..11 {
         write(&mut clerk, attempt);

@@ -45,10 +45,10 @@ fn closed_clerk_tries_each_node_once_to_close_its_session() {
 }
 
 #[test]
-fn batched_read_without_an_answer_is_refused_only_if_the_clerk_is_closed() {
+fn joined_read_without_an_answer_is_refused_only_if_the_clerk_is_closed() {
     for (is_closed, error) in [(false, CallError::TimedOut), (true, CallError::Refused(Refused::Stopping))] {
         let mut clerk = clerk();
-        clerk.config.batch_bytes = 1_000;
+        clerk.config.run_bytes = 1_000;
         read(&mut clerk);
         clerk.seal(READS, &mut Vec::new());
         if is_closed {

@@ -17,7 +17,7 @@ const SESSION_WINDOW: u64 = 8 << 10;
 const SESSION_REPLY_BYTES: usize = 4 << 20;
 
 /// The bytes of entries at which a batch of calls is full.
-const BATCH_BYTES: usize = 256 << 10;
+const RUN_BYTES: usize = 256 << 10;
 
 /// The settings for one start of an [`Embedded`](super::Embedded) node. They cannot be cloned, because each start needs
 /// another random number.
@@ -114,7 +114,7 @@ impl Config {
             // A member's session ends only by its TTL.
             long_rest: (self.node.session_ttl_ms / 2).saturating_mul(1_000),
             // A batch ends below twice this size, so that the node never takes it for a long request.
-            batch_bytes: BATCH_BYTES.min(self.node.raft.max_entry_bytes / 4),
+            run_bytes: RUN_BYTES.min(self.node.raft.max_entry_bytes / 4),
             ..default
         }
     }

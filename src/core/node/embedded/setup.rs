@@ -130,8 +130,8 @@ impl Migrating {
         }
         let waits = match &self.failure {
             None => request.needs_state() || matches!(request, Request::Barrier),
-            // The clerk then sends the members one by one.
-            Some(_) if matches!(request, Request::Batch(_)) => true,
+            // The clerk then sends the calls one by one.
+            Some(_) if matches!(request, Request::Run(_)) => true,
             Some((why, level)) => {
                 let needed = request.command_within().and_then(|it| Some(setup()?.level_of(it)));
                 let error = CallError::NotMigrated(why.clone());

@@ -479,7 +479,7 @@ fn stop_is_announced_once_and_only_after_the_last_request_and_the_stored_results
     for (requests, is_writing, ends) in
         [(1, false, false), (0, true, false), (0, false, true), (0, false, false)]
     {
-        only.node.requests.follow_batches(requests, &mut Vec::new(), &mut only.node.out.counters);
+        only.node.requests = crate::node::requests::Requests::with_queued_reads(requests);
         only.node.divergence.set_writing_results(is_writing);
         assert_eq!(only.call(Node::finish_stop).end, ends.then_some(Ok(())));
     }

@@ -55,6 +55,8 @@ const HEAVY_WORK: u64 = 6_000_000;
 pub struct Options {
     pub(super) is_thrifty: bool,
     pub(super) gathering: Micros,
+    /// The newest cluster version that the node announces.
+    pub(super) cluster_version: u16,
     pub(super) replies_in_chunks: bool,
     pub(super) heavy_work: Option<u64>,
     pub(super) entry_cost: Option<u64>,
@@ -75,6 +77,7 @@ impl Default for Options {
         Self {
             is_thrifty: false,
             gathering: 0,
+            cluster_version: crate::raft::CLUSTER_VERSION,
             replies_in_chunks: false,
             heavy_work: None,
             entry_cost: None,

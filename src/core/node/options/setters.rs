@@ -8,6 +8,14 @@ use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
 
 impl Options {
+    /// Lets the node pass for an older build, so that its cluster stays at `cluster_version`.
+    #[cfg(feature = "sim")]
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn passing_for(self, cluster_version: u16) -> Self {
+        Self { cluster_version, ..self }
+    }
+
     /// Passes on the options that the replica has too.
     pub(in crate::node) fn configure<S: StateMachine>(&self, replica: &mut Replica<S>) {
         replica.set_thrifty(self.is_thrifty);

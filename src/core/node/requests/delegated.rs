@@ -174,6 +174,10 @@ impl Requests {
         cx: &mut Context<'_, S>,
     ) {
         let Forwarded { id, connection, epoch, budget, mut request } = forwarded;
+        test_assert!(
+            !request.is_run() || cx.node.can_do().forwards_runs(),
+            "an older build cannot decode a run"
+        );
         let (tag, bytes) = (cx.out.tag(), write_len(&request));
         let fallback = match request.bare() {
             Request::Read(_) => Some(Fallback::Reread),
@@ -199,7 +203,9 @@ impl Requests {
             (sender.last, delegated.sender) = (id.max(sender.last), sender.serial);
             refused =
                 refused.or(sender.refusals.contain(connection, epoch, id).then_some(Refused::AfterRefusal));
-            request = request.traced(Origin { process, tag: id });
+            if !request.is_run() {
+                request = request.traced(Origin { process, tag: id });
+            }
         }
         self.delegated_bytes += bytes;
         match refused {
@@ -221,7 +227,7 @@ impl Requests {
     /// Queues the answer to a forwarded request. A refusal is recorded, so that the rest of the pipeline is
     /// refused too. A large reply is withheld if too many are already unconfirmed on the link (`receipts.rs`).
     #[inline]
-    pub(super) fn end_delegated(&mut self, delegated: Delegated, mut outcome: Outcome) {
+    pub(super) fn end_delegated(&mut self, delegated: Delegated, outcome: Outcome) {
         self.delegated_bytes -= delegated.bytes;
         if delegated.bytes == 0 && delegated.is_write() {
             self.blocked.of_peers.remove(&(delegated.link, delegated.id));
@@ -229,13 +235,20 @@ impl Requests {
         if matches!(outcome, Outcome::Refused(_)) {
             self.senders.note_refusal(&delegated);
         }
+        let outcome = self.limit_reply(&delegated, outcome);
+        self.answer_peer(delegated.link, delegated.id, outcome);
+    }
+
+    /// Returns `outcome`, or what replaces it if it is a large reply that must be withheld.
+    #[inline]
+    pub(super) fn limit_reply(&mut self, delegated: &Delegated, outcome: Outcome) -> Outcome {
         if let (Outcome::Reply(reply), Some(fallback)) = (&outcome, delegated.fallback)
             && reply.len() >= LONG
             && let Some(instead) = self.withhold(delegated.link, reply.len(), fallback)
         {
-            outcome = instead;
+            return instead;
         }
-        self.answer_peer(delegated.link, delegated.id, outcome);
+        outcome
     }
 
     /// Fails all forwarded requests that are in the replica, because the node is halting. Writes get

@@ -11,6 +11,7 @@ use crate::codec::peer::PeerMessage;
 use crate::node::LinkId;
 use crate::node::context::{Context, Situation};
 use crate::raft::NodeId;
+use crate::replica::run::CALL;
 use crate::replica::{self, Outcome, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -99,8 +100,11 @@ impl Requests {
         {
             cx.out.inbox.push(replica::Event::Contact { peer });
         }
+        let mut has_run = None;
         for Answered { id, outcome } in answers {
-            if let Some(outcome) = self.write_answered(link, id, outcome, cx) {
+            if id & CALL != 0 && *has_run.get_or_insert_with(|| self.writes.has_run_on(link)) {
+                self.call_answered(id, outcome, cx.node);
+            } else if let Some(outcome) = self.write_answered(link, id, outcome, cx) {
                 self.part_answered(link, id, cx);
                 self.read_answered(link, id, outcome, cx);
             }

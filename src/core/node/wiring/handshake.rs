@@ -68,8 +68,7 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn seal_handshake(&self, message: &PeerMessage, enclosure: &Enclosure) -> Frame {
         let (process, amendment) =
             (self.situation.name_process(), self.amendments.newest_amendment(self.scene()));
-        let announcement =
-            Announcement { amendment, ..Announcement::of_this_build(process, self.situation.feature_level) };
+        let announcement = Announcement { can_do: self.situation.can_do(), process, amendment };
         announcement.seal(message, enclosure)
     }
 

@@ -118,6 +118,7 @@ impl Raft {
         let mut calls = !is_leader;
         let disturbs = match event {
             Event::Propose { .. }
+            | Event::ProposeAll { .. }
             | Event::Reconfigure { .. }
             | Event::Raise { .. }
             | Event::Transfer { .. }

@@ -121,7 +121,13 @@ impl Bench {
             7 => {
                 self.last_request += 1;
                 let data = Bytes::copy_from_slice(source.bytes(80)?);
-                Event::Propose { proposal: self.last_request, data }
+                match data.first() {
+                    Some(first @ ..4) => Event::ProposeAll {
+                        proposal: self.last_request,
+                        commands: alloc::vec![data.clone(); (*first).into()],
+                    },
+                    _ => Event::Propose { proposal: self.last_request, data },
+                }
             }
             8 => {
                 self.last_request += 1;
@@ -352,6 +358,7 @@ impl Bench {
     fn step(&mut self, event: Event) {
         let proposal = match &event {
             Event::Propose { proposal, .. }
+            | Event::ProposeAll { proposal, .. }
             | Event::Reconfigure { proposal, .. }
             | Event::Raise { proposal, .. } => Some(*proposal),
             _ => None,

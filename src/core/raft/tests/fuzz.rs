@@ -20,7 +20,7 @@ macro_rules! census {
 }
 
 census! { EVENTS, event_name, Event:
-    Receive Propose Reconfigure Raise Transfer Read Persisted Snapshotted Checkpointed SnapshotChunkWritten
+    Receive Propose ProposeAll Reconfigure Raise Transfer Read Persisted Snapshotted Checkpointed SnapshotChunkWritten
     SnapshotInstalled SnapshotFailed SnapshotLost SnapshotUnreadable EntriesRead Unreachable Restarted Contact DiskRoom
     Campaign Wake
 }

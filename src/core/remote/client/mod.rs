@@ -26,7 +26,7 @@ use self::links::Link;
 use super::known_doors::KnownDoors;
 use super::wire::{self, Ask, Greeting, Question};
 use super::{Action, SECOND, TICK};
-use crate::clerk::batches::{Load, READS, WRITES};
+use crate::clerk::runs::{Load, READS, WRITES};
 use crate::clerk::{self, Call, CallError, Clerk, Event};
 use crate::node::LinkId;
 use crate::node::embedded::gathering::Gathering;

@@ -125,7 +125,7 @@ impl<S: StateMachine> Machine<S> {
             run(&mut self.state, context, out);
             return Effect::Written;
         };
-        self.once(numbered, command, out, run)
+        self.once(numbered, command, out, run).into()
     }
 
     /// Applies the `effects` of a rehearsed `request`, and gives it the logged `reply`. Returns `None` if this state

@@ -127,7 +127,7 @@ fn randomly_corrupted_snapshot_is_rejected_or_restored_without_panic() {
 #[test]
 fn snapshot_with_inconsistent_session_records_is_rejected() {
     let image = |records: &[(SessionId, Session)]| {
-        let shared = records.iter().map(|(id, s)| (*id, Arc::new(s.clone()))).collect();
+        let shared = records.iter().map(|(id, s)| (*id, triomphe::Arc::new(s.clone()))).collect();
         let clocks = Clocks { stamp: Stamp { unix_ms: 5, cluster_ms: 50 }, unix: UnixTime::default() };
         let version = Version::FIRST;
         let head =
@@ -138,7 +138,7 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
     };
     let good = Session {
         limits: LIMITS,
-        nonce: Arc::from(&b"n"[..]),
+        nonce: b"n"[..].into(),
         floor: 5,
         used_ms: 50,
         replies: vec![(5, KeptReply::new(b"")), (7, KeptReply::new(b"x"))],
@@ -147,7 +147,7 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
     let refused = |records: &[(SessionId, Session)]| {
         matches!(restore(&[&image(records)]), Err(RestoreError::Malformed(_)))
     };
-    let unnamed = Session { nonce: Arc::from(&b""[..]), ..good.clone() };
+    let unnamed = Session { nonce: b""[..].into(), ..good.clone() };
     assert!(!refused(&[(1, good.clone()), (9, unnamed.clone())]));
     assert!(refused(&[(1, good.clone()), (2, good.clone())]), "one nonce twice");
     assert!(refused(&[(2, unnamed.clone()), (1, good.clone())]), "ids descend");
@@ -282,7 +282,7 @@ fn with_keys(cluster: u16) -> Machine<Tape> {
         let Request::Once { session, seq, ack, .. } = key.request(Bytes::new()) else { unreachable!() };
         let numbered = Numbered { session, owner: index.is_multiple_of(3).then_some(7), seq, ack };
         machine.applied = LogId::new(1, index);
-        machine.once(numbered, b"pay", &mut Vec::new(), |_, _, out| out.extend(b"paid"));
+        _ = machine.once(numbered, b"pay", &mut Vec::new(), |_, _, out| out.extend(b"paid"));
     }
     Machine::restored(machine.into_restored())
 }

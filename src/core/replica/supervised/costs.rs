@@ -21,6 +21,7 @@ impl Costs {
         Self { threshold, probation: [1; Kind::COUNT] }
     }
 
+    #[inline]
     pub(super) fn is_slow(&self, kind: Kind, estimate: u64) -> bool {
         self.probation.get(kind.index()) != Some(&0) || estimate > self.threshold
     }

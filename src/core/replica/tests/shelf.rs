@@ -116,7 +116,7 @@ impl StateMachine for Shelf {
             each_form: |command, take| _ = take(command),
             can_read_reply: |_| true,
             reply_to_panic: crate::replica::write_panic,
-            skeleton: |_| None,
+            skeleton: |_, _| None,
         }),
         is_script: Self::is_script,
         awaits: Self::awaits,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::Key;
 use quorate_core::node::embedded::Freshness;
 use quorate_core::replica::{Outcome, Refused};
 use quorate_core::time::Micros;
@@ -20,6 +21,8 @@ use crate::world::{Ask, FIRST_CLIENT, Input, World};
 pub enum Op {
     Write(Micros),
     WriteUntilKnown,
+    /// A write under an idempotency key.
+    KeyedWrite,
     /// A write that only `Build::NextModel` knows.
     AddedWrite,
     RiskyWrite(Bug),
@@ -33,7 +36,14 @@ pub enum Op {
 
 impl Op {
     const fn is_write(self) -> bool {
-        matches!(self, Self::Write(_) | Self::WriteUntilKnown | Self::AddedWrite | Self::RiskyWrite(_))
+        matches!(
+            self,
+            Self::Write(_)
+                | Self::WriteUntilKnown
+                | Self::KeyedWrite
+                | Self::AddedWrite
+                | Self::RiskyWrite(_)
+        )
     }
 }
 
@@ -119,6 +129,8 @@ impl World {
             Op::Write(0) => encode_checked(&Command::Quick(id)).map(Call::Write),
             Op::Write(cost) => encode_checked(&Command::Costly(id, cost)).map(Call::Write),
             Op::WriteUntilKnown => encode_checked(&Command::Quick(id)).map(Call::WriteUntilKnown),
+            Op::KeyedWrite => encode_checked(&Command::Quick(id))
+                .map(|it| Call::Other(Key::new(&id.to_le_bytes()).request(it))),
             Op::AddedWrite => encode_checked(&NextCommand::Added(id)).map(Call::Write),
             Op::RiskyWrite(bug) => encode_checked(&Command::Risky(id, bug)).map(Call::Write),
             Op::Read(cost) => encode_checked(&Query::Count(cost)).map(Call::Read),
@@ -178,7 +190,7 @@ impl World {
             Err(CallError::Panicked(_)) => assert!(matches!(record.op, Op::Panic | Op::RiskyWrite(_))),
             Err(error) if error.may_have_run() && !is_ending => {
                 assert!(
-                    matches!(record.op, Op::Write(_) | Op::AddedWrite | Op::RiskyWrite(_)),
+                    matches!(record.op, Op::Write(_) | Op::KeyedWrite | Op::AddedWrite | Op::RiskyWrite(_)),
                     "its outcome must be known: {record:?}"
                 );
                 self.call(host, Op::Find(id));

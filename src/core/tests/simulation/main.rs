@@ -21,7 +21,7 @@
 //! | `faults.rs` | the kinds of faults |
 //! | `random.rs` | random runs, and a planted bug for each fault of the hardware |
 //! | `cases.rs` | overload, slow code, slow names and unknown outcomes, each with its planted bugs |
-//! | `batches.rs` | the same for calls that travel together |
+//! | `runs.rs` | the same for calls that travel together |
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
 //! | `readers.rs` | reads on the callers' threads |
 //! | `remote.rs` | clients that are no members |
@@ -42,7 +42,6 @@
 //! | `panics.rs` | commands that panic |
 
 mod answers;
-mod batches;
 mod builds;
 mod calls;
 mod cases;
@@ -64,6 +63,7 @@ mod readers;
 mod rehearsals;
 mod releases;
 mod remote;
+mod runs;
 mod slow_links;
 mod space;
 mod starts;

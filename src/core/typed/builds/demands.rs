@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::walk::{Container, Content, Field, Leaf, RustType, Sink, walk};
 use super::{mix, width};
-use crate::replica::{Demands, FieldUse};
+use crate::replica::{Demands, FieldUse, Names};
 use crate::typed::cbor;
 use crate::typed::fields::{BYTES, Hashes, Head, TEXT, have_same_content, head};
 use crate::typed::unused::{Defaults, marks};
@@ -35,13 +35,15 @@ pub(super) fn of<C: Serialize + DeserializeOwned>(command: &C, bytes: &[u8]) -> 
 
 fn list<C: Serialize>(command: &C, bytes: &[u8], defaults: &Defaults) -> Result<Demands, String> {
     let (open, all, mut again) = (Vec::new(), BTreeSet::new(), Vec::with_capacity(bytes.len()));
-    let mut list = List { defaults, open, all, has_names_as_values: false };
+    let mut list = List { defaults, open, all, names: Some(Names::default()) };
     walk(command, &mut list)
         .and_then(|()| cbor::write(command, Some(defaults), &mut again))
         .map_err(|problem| problem.to_string())?;
     let dialect = if again == bytes || have_same_content(bytes, &again) { 0 } else { dialect(bytes, &again) };
     let all = list.all.into_iter().map(|it| it ^ dialect).collect();
-    Ok(Demands { all, follow_from_skeleton: !list.has_names_as_values, sample_len: bytes.len() })
+    // Another build may have spelled the names otherwise.
+    let names = list.names.filter(|it| dialect == 0 || it.is_empty());
+    Ok(Demands { all, names, sample_len: bytes.len() })
 }
 
 /// Hashes how another build's encoding of a command differs from this build's, apart from its order.
@@ -94,12 +96,17 @@ struct List<'a> {
     defaults: &'a Defaults,
     open: Vec<Open>,
     all: BTreeSet<u64>,
-    has_names_as_values: bool,
+    /// The names that stand in the place of values, or `None` if a skeleton cannot show one of them.
+    names: Option<Names>,
 }
 
 impl List<'_> {
     fn is_within_unused_field(&self) -> bool {
         self.open.last().is_some_and(|it| it.is_unused || it.is_field_unused)
+    }
+
+    fn add_name(&mut self, name: &str) {
+        self.names.take_if(|it| !it.add(name.as_bytes()));
     }
 
     /// Adds the demand for a value of this `kind` in the next place, and returns that demand.
@@ -140,7 +147,11 @@ impl Sink for List<'_> {
             }
         };
         self.add(name.map_or(kind, |name| mix(kind, name)));
-        self.has_names_as_values |= name.is_some();
+        match leaf {
+            Leaf::Text(text) if is_name => self.add_name(text),
+            _ if name.is_some() => self.names = None,
+            _ => {}
+        }
         match (name, self.open.last_mut()) {
             (Some(_), Some(open)) if open.container == Container::Map && open.count % 2 == 1 => {
                 open.field = name
@@ -204,7 +215,8 @@ impl Sink for List<'_> {
 
     fn close(&mut self) {
         // CBOR writes a variant without content as a text.
-        self.has_names_as_values |=
-            matches!(self.open.pop(), Some(Open { container: Container::Variant(..), count: 0, .. }));
+        if let Some(Open { container: Container::Variant(_, name), count: 0, .. }) = self.open.pop() {
+            self.add_name(name);
+        }
     }
 }

@@ -1,10 +1,11 @@
-//! Hashes the structure of encoded CBOR: its maps with their keys and marks, its lists, and the kind of each other value.
+//! Hashes the structure of encoded CBOR: its maps with their keys and marks, its lists, the known names, and the kind of each other value.
 //!
 //! A leader does this for every command, and decodes only those whose skeleton it has not seen.
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{mix, width};
+use crate::replica::Names;
 use crate::typed::fields::{BYTES, Head, LIST, MAP, NEGATIVE, TAG, TEXT, UNSIGNED, head};
 
 const MAX_DEPTH: u8 = 16;
@@ -13,13 +14,13 @@ const MAX_DEPTH: u8 = 16;
 const LONGEST_TUPLE: u64 = 8;
 
 /// Returns the skeleton of `bytes`, or `None` if they are malformed, deeply nested or of indefinite length.
-pub(super) fn of(mut bytes: &[u8]) -> Option<u64> {
-    item(&mut bytes, false, 0).filter(|_| bytes.is_empty())
+pub(super) fn of(mut bytes: &[u8], names: &Names) -> Option<u64> {
+    item(&mut bytes, names, false, 0).filter(|_| bytes.is_empty())
 }
 
 /// Passes over one item. Returns a number below 64 for a value without names, and otherwise a hash.
 #[inline(always)]
-fn item(rest: &mut &[u8], is_key: bool, depth: u8) -> Option<u64> {
+fn item(rest: &mut &[u8], names: &Names, is_key: bool, depth: u8) -> Option<u64> {
     let Head { major, argument, end } = head(rest, 0)?;
     let (first, argument) = (rest.split_off(..end)?[0], argument?);
     match major {
@@ -27,19 +28,23 @@ fn item(rest: &mut &[u8], is_key: bool, depth: u8) -> Option<u64> {
         BYTES | TEXT => {
             let content = rest.split_off(..usize::try_from(argument).ok()?)?;
             // A key's first byte tells whether it has the mark of an unused field.
-            Some(if is_key { xxh3_64(content) ^ u64::from(first) } else { 16 + u64::from(major) })
+            Some(if is_key || names.has(content) {
+                xxh3_64(content) ^ u64::from(first)
+            } else {
+                16 + u64::from(major)
+            })
         }
-        LIST | MAP if depth < MAX_DEPTH => container(rest, major, argument, depth + 1),
+        LIST | MAP if depth < MAX_DEPTH => container(rest, names, major, argument, depth + 1),
         LIST | MAP | TAG => None,
         _ => Some(32 + u64::from(first & 31)),
     }
 }
 
-fn container(rest: &mut &[u8], major: u8, len: u64, depth: u8) -> Option<u64> {
+fn container(rest: &mut &[u8], names: &Names, major: u8, len: u64, depth: u8) -> Option<u64> {
     let (mut hash, mut kinds, mut previous) = (u64::from(major), 0, 0);
     for _ in 0..len {
-        let key = if major == MAP { item(rest, true, depth)? } else { 0 };
-        let value = item(rest, false, depth)?;
+        let key = if major == MAP { item(rest, names, true, depth)? } else { 0 };
+        let value = item(rest, names, false, depth)?;
         if major == MAP || len <= LONGEST_TUPLE {
             hash = mix(hash ^ key, value);
         } else if value < 64 {

@@ -140,15 +140,18 @@ fn new_names_and_wider_numbers_are_new_demands_but_data_is_not() {
         (pay(1, Some("a")), pay(1, None), true),
         (pay(u32::MAX.into(), None), pay(1 << 32, None), true),
         (Convert(Currency::Euro), Convert(Currency::Yen), true),
+        (Convert(Currency::Euro), Convert(Currency::Euro), false),
         (Door(Tagged::Open), Door(Tagged::Shut), true),
+        (Door(Tagged::Open), Door(Tagged::Open), false),
         (Batch(vec![]), Batch(vec![label("a")]), true),
     ];
     for (case, (first, second, is_new)) in cases.into_iter().enumerate() {
         let bytes = [first, second].map(|it| encode_checked(&it).unwrap());
         let [known, next] = bytes.each_ref().map(|it| (program.demands)(it, NEWEST).unwrap());
         assert_eq!(next.all.iter().any(|it| !known.all.contains(it)), is_new, "case {case}");
-        let is_skipped = known.follow_from_skeleton && skeleton::of(&bytes[0]) == skeleton::of(&bytes[1]);
-        assert_eq!(is_skipped, case == 0, "case {case}");
+        let is_skipped =
+            known.names.is_some_and(|it| skeleton::of(&bytes[0], &it) == skeleton::of(&bytes[1], &it));
+        assert_eq!(is_skipped, [0, 7, 9].contains(&case), "case {case}");
     }
 }
 
@@ -250,12 +253,12 @@ fn outline_has_the_names_of_release_0_1_9() {
 
 #[test]
 fn only_one_whole_value_has_a_skeleton() {
-    let mut rng = Rng::new(1);
+    let (mut rng, of) = (Rng::new(1), |bytes: &[u8]| skeleton::of(bytes, &Default::default()));
     for len in (1..12).cycle().take(20_000) {
         let bytes = Vec::from_iter((0..len).map(|_| rng.below(256) as u8));
-        assert!(skeleton::of(&bytes).is_none() || skeleton::of(&bytes[..len - 1]).is_none());
+        assert!(of(&bytes).is_none() || of(&bytes[..len - 1]).is_none());
     }
-    assert_eq!(skeleton::of(&[0x81; 100_000]), None);
+    assert_eq!(of(&[0x81; 100_000]), None);
 }
 
 #[test]

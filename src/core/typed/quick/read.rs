@@ -104,12 +104,15 @@ impl<'a> Quick<'a> {
         Some(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn or_decline<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Result<T, Error> {
-        read(self).ok_or_else(|| {
-            (self.has_declined, self.rest) = (true, &[]);
-            de::Error::custom("")
-        })
+        read(self).ok_or_else(|| self.decline())
+    }
+
+    #[cold]
+    fn decline(&mut self) -> Error {
+        (self.has_declined, self.rest) = (true, &[]);
+        de::Error::custom("")
     }
 
     #[inline]

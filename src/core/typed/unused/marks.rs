@@ -34,7 +34,8 @@ pub(in crate::typed) fn marked_name(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 pub(in crate::typed) fn may_have_marks(bytes: &[u8]) -> bool {
-    bytes.array_windows().any(|pair| *pair == MARK)
+    // Without an early end, the compiler compares many bytes at once.
+    bytes.array_windows().fold(false, |found, [a, b]| found | (*a == MARK[0]) & (*b == MARK[1]))
 }
 
 /// Returns `bytes` without marks, and without each marked field for whose name `drops` returns `true`. Malformed bytes stay

@@ -309,7 +309,8 @@ fn unused_and_used_field_have_other_demands_and_skeletons() {
     let demands = |bytes| (program.demands)(bytes, Version::new(CLUSTER_VERSION, 0)).unwrap().all;
     for other in [&*used, &unmarked] {
         assert!(demands(other).iter().any(|it| !demands(&unused).contains(it)));
-        assert_ne!((program.skeleton)(other), (program.skeleton)(&unused));
+        let skeleton = |bytes| (program.skeleton)(bytes, &Default::default());
+        assert_ne!(skeleton(other), skeleton(&unused));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of what a driver learns between two steps, and of the timers of calls.
 
 use super::*;
-use crate::clerk::batches::{READS, WRITES};
+use crate::clerk::runs::{READS, WRITES};
 
 #[test]
 fn refusal_between_two_steps_asks_for_a_step_even_after_the_end() {
@@ -179,7 +179,7 @@ fn alignment_waits_while_its_node_collects_the_votes_of_a_transfer() {
 fn batch_of_calls_is_full_at_a_quarter_of_the_longest_entry() {
     let mut config = founder(1, 1);
     config.node.raft.max_entry_bytes = 4_000;
-    assert_eq!(config.clerk().batch_bytes, 1_000);
+    assert_eq!(config.clerk().run_bytes, 1_000);
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl<S: StateMachine> Replica<S> {
         let mut bytes = 0;
         for (entry, effect) in entries.iter().zip(results.effects) {
             bytes += entry.packed_len() as u64;
-            self.backlog.take_one();
+            self.backlog.take(1);
             self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect, out);
         }
         self.raft.pass_trials(self.machine.applied.index);

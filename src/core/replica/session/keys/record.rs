@@ -48,11 +48,17 @@ impl<'a> Record<'a> {
         self.used_ms.saturating_add(1_000 * Millis::from(self.seconds))
     }
 
+    /// Returns the number of bytes that [`write`](Self::write) appends.
+    pub(super) const fn len(&self) -> usize {
+        let (owner, request) =
+            (if self.name.0 == 0 { 0 } else { 16 }, if self.request.is_none() { 0 } else { 4 });
+        FIXED + owner + request + self.reply.len()
+    }
+
     pub(in crate::replica) fn write(&self, out: &mut Vec<u8>) {
-        let (owner, key) = self.name;
-        let (owner_flag, owner_len) = if owner == 0 { (0, 0) } else { (HAS_OWNER, 16) };
-        let (request_flag, request_len) = if self.request.is_none() { (0, 0) } else { (HAS_REQUEST, 4) };
-        let len = FIXED + owner_len + request_len + self.reply.len();
+        let ((owner, key), len) = (self.name, self.len());
+        let owner_flag = if owner == 0 { 0 } else { HAS_OWNER };
+        let request_flag = if self.request.is_none() { 0 } else { HAS_REQUEST };
         out.reserve(len);
         out.put_u32_le((len - 4) as u32);
         out.put_u64_le(self.id);

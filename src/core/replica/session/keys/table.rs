@@ -1,16 +1,17 @@
 //! Holds millions of keys in little memory, and finds them by id, by name and by expiry time.
 //!
 //! The [records](super::record) lie in *pages* of about 2 KiB, in the order of their ids. So a key needs no allocation of its
-//! own, and only the index of names has an entry for each key. A change replaces one page.
+//! own, and only the index of names has an entry for each key. A change copies at most one page.
 //!
-//! All maps are copy-on-write trees. No operation takes longer with more keys than the descent of a tree does, so neither growth
+//! All maps are copy-on-write, and no operation touches more than a small part of them. So neither growth
 //! nor a snapshot, a fork or a loan of the state pauses a node.
 
 use alloc::vec::Vec;
 
-use bytes::Bytes;
 use siphasher::sip::SipHasher13;
+use triomphe::Arc;
 
+use super::names::NameIndex;
 use super::record::{Name, Record, records_in};
 use crate::cow_map::CowMap;
 use crate::replica::SessionId;
@@ -24,7 +25,7 @@ type Due = (Millis, SessionId);
 
 #[derive(Debug, Clone)]
 struct Page {
-    records: Bytes,
+    records: Arc<Vec<u8>>,
     first_due: Due,
 }
 
@@ -32,8 +33,7 @@ struct Page {
 pub(super) struct Table {
     /// Each page under its *bound*. A record is in the first page whose bound is at least its id. No page is empty.
     pages: CowMap<SessionId, Page>,
-    /// The digest of each key's name, with its id.
-    by_name: CowMap<(u64, SessionId), ()>,
+    by_name: NameIndex,
     /// The `first_due` of each page.
     by_due: CowMap<Due, ()>,
     /// No record has a higher id.
@@ -60,19 +60,12 @@ impl Table {
     }
 
     pub(super) fn get(&self, id: SessionId) -> Option<Record<'_>> {
-        let (_, page) = self.page_of(id).filter(|_| id <= self.highest)?;
+        let (_, page) = (id <= self.highest).then(|| self.page_of(id))??;
         records_in(&page.records).map(|(record, _)| record).find(|record| record.id == id)
     }
 
     pub(super) fn named(&self, name: Name) -> Option<Record<'_>> {
-        let digest = digest(name);
-        let mut after = (digest, 0);
-        loop {
-            after = self.by_name.seek(|it| *it <= after).filter(|(it, ())| it.0 == digest)?.0;
-            if let Some(record) = self.get(after.1).filter(|it| it.name == name) {
-                return Some(record);
-            }
-        }
+        self.by_name.candidates(digest(name)).find_map(|id| self.get(id).filter(|it| it.name == name))
     }
 
     /// Returns the time after which the first key has expired.
@@ -84,7 +77,7 @@ impl Table {
     /// Adds `record`, whose id and name must be new.
     pub(super) fn insert(&mut self, record: Record<'_>) {
         self.insert_unnamed(record);
-        self.by_name.insert((digest(record.name), record.id), ());
+        self.by_name.insert(digest(record.name), record.id);
     }
 
     /// Builds the index of names for all records. Returns `false` if two have one name.
@@ -100,7 +93,7 @@ impl Table {
             {
                 return false;
             }
-            self.by_name.insert((digest, id), ());
+            self.by_name.insert(digest, id);
         }
         true
     }
@@ -108,21 +101,30 @@ impl Table {
     /// Adds `record`, whose id must be new. The table is incomplete until [`index_names`](Self::index_names) has run.
     pub(super) fn insert_unnamed(&mut self, record: Record<'_>) {
         let (id, due, mut new) = (record.id, (record.due(), record.id), Vec::new());
+        // Nearly every key goes to the end of the last page, and expires after the keys that are there.
+        if id > self.highest
+            && let Some(last) = self.pages.get_mut(&SessionId::MAX)
+            && (last.first_due < due && last.records.len() + record.len() <= PAGE)
+        {
+            let records = Arc::make_mut(&mut last.records);
+            records.reserve_exact(PAGE - records.len());
+            self.highest = id;
+            return record.write(records);
+        }
         record.write(&mut new);
         let (bound, old) = match self.page_of(id) {
             Some((bound, page)) => (*bound, page.clone()),
-            None => (SessionId::MAX, Page { records: Bytes::new(), first_due: due }),
+            None => (SessionId::MAX, Page { records: Arc::default(), first_due: due }),
         };
         let later = if id > self.highest { None } else { records_in(&old.records).find(|it| it.0.id > id) };
-        let at = later.map_or(old.records.len(), |(_, range)| range.start);
-        let (before, after) = (old.records.slice(..at), old.records.slice(at..));
+        let (before, after) = old.records.split_at(later.map_or(old.records.len(), |(_, range)| range.start));
         if old.records.len() + new.len() <= PAGE {
-            let records = [&before, &new[..], &after].concat().into();
+            let records = Arc::new([before, &new, after].concat());
             self.set_page(bound, Some(Page { records, first_due: due.min(old.first_due) }));
         } else {
             // The last page keeps the old bound, and is set first, because that removes the old page from `by_due`.
             let mut bound = bound;
-            for (records, next_bound) in [(after, id), (new.into(), id - 1), (before, 0)] {
+            for (records, next_bound) in [(after.to_vec(), id), (new, id - 1), (before.to_vec(), 0)] {
                 if let Some(page) = Page::of(records) {
                     self.set_page(bound, Some(page));
                     bound = next_bound;
@@ -137,8 +139,8 @@ impl Table {
         let &((_, id), ()) = self.by_due.first()?;
         let (bound, Page { records, .. }) = self.page_of(id)?.clone();
         let (record, range) = records_in(&records).find(|it| it.0.id == id)?;
-        self.set_page(bound, Page::of([&records[..range.start], &records[range.end..]].concat().into()));
-        self.by_name.remove(&(digest(record.name), id));
+        self.set_page(bound, Page::of([&records[..range.start], &records[range.end..]].concat()));
+        self.by_name.remove(digest(record.name), id);
         Some(last_look(record))
     }
 
@@ -166,9 +168,9 @@ impl Table {
 
 impl Page {
     /// Returns the page with these `records`, or `None` if there are none.
-    fn of(records: Bytes) -> Option<Self> {
+    fn of(records: Vec<u8>) -> Option<Self> {
         let first_due = records_in(&records).map(|(record, _)| (record.due(), record.id)).min()?;
-        Some(Self { records, first_due })
+        Some(Self { records: Arc::new(records), first_due })
     }
 }
 
@@ -257,7 +259,7 @@ mod tests {
     fn names_with_one_digest_are_told_apart() {
         let (mut table, first, second) = (Table::default(), record(1, 1, 0), record(2, 1, 0));
         table.insert(first);
-        table.by_name.insert((digest(second.name), first.id), ());
+        table.by_name.insert(digest(second.name), first.id);
         assert_eq!(table.named(second.name), None);
         table.insert(second);
         assert_eq!(table.named(second.name), Some(second));

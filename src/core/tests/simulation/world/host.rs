@@ -30,13 +30,19 @@ pub struct Settings {
     pub may_found: bool,
     pub self_repair: bool,
     pub is_learner: bool,
+    /// The newest cluster version that the build announces.
+    pub cluster_version: u16,
 }
 
 impl Settings {
     pub(super) fn config(&self, random: u128) -> Config {
         let mut config = Config::new(self.id, self.founders.clone(), random).named(self.name);
         config.is_learner = self.is_learner;
-        config.options = config.options.self_repair(self.self_repair).may_found(self.may_found);
+        config.options = config
+            .options
+            .self_repair(self.self_repair)
+            .may_found(self.may_found)
+            .passing_for(self.cluster_version);
         config
     }
 }

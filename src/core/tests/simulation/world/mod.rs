@@ -113,6 +113,7 @@ impl World {
             may_found: true,
             self_repair: true,
             is_learner: false,
+            cluster_version: quorate_core::raft::CLUSTER_VERSION,
         };
         founders.iter().cloned().map(|it| self.add_host(settings(it))).collect()
     }

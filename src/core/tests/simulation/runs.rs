@@ -1,8 +1,11 @@
-//! Calls that travel in one batch. Each test also fails with the planted bugs that it names.
+//! Calls that travel in one run. Each test also fails with the planted bugs that it names.
 
 use std::panic::catch_unwind;
 
+use quorate_core::clerk::Call;
 use quorate_core::internal::planted;
+use quorate_core::raft::{CLUSTER_VERSION, Version};
+use quorate_core::replica::Request;
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, keeps_its_leader, ready};
@@ -10,7 +13,7 @@ use crate::effort::when_thorough;
 use crate::faults::Fault;
 use crate::program::{Bug, Build, IS_FIXED};
 use crate::random::seeds;
-use crate::world::{Input, World};
+use crate::world::{Ask, Input, World};
 use crate::{MS, SECOND};
 
 fn writes(world: &mut World, host: usize, op: Op) -> [usize; 20] {
@@ -18,8 +21,8 @@ fn writes(world: &mut World, host: usize, op: Op) -> [usize; 20] {
 }
 
 #[test]
-fn batch_runs_once_wherever_its_leader_is_cut_off() {
-    check(&["members-share-a-number"], || {
+fn run_runs_once_wherever_its_leader_is_cut_off() {
+    check(&["calls-share-a-number"], || {
         for pause in [0, 100, 400, 900, 1_500] {
             let (mut world, [leader, ..]) = ready(100);
             writes(&mut world, leader, Op::Write(0));
@@ -33,8 +36,54 @@ fn batch_runs_once_wherever_its_leader_is_cut_off() {
 }
 
 #[test]
-fn members_that_time_out_in_the_log_go_on_alone_with_their_numbers() {
-    check(&["unbatched-write-is-renumbered"], || {
+fn run_of_a_follower_is_applied_once_wherever_its_leader_fails() {
+    check(&["run-loses-a-command"], || {
+        for (pause, crashes) in
+            [0, 100, 400, 900, 1_500, 3_000].into_iter().flat_map(|it| [(it, false), (it, true)])
+        {
+            let (mut world, [leader, follower, _]) = ready(100);
+            writes(&mut world, follower, Op::Write(0));
+            writes(&mut world, follower, Op::KeyedWrite);
+            world.run_for(pause);
+            if crashes {
+                world.crash(leader);
+            } else {
+                world.hosts[leader].cut_until = world.now + 2 * SECOND;
+            }
+            world.finish_calls();
+            world.judge();
+            assert!(world.calls.all.iter().all(is_done));
+        }
+    });
+}
+
+/// The follower learns from the next leader's entry that its old route has ended. It then loses that leader too.
+#[test]
+fn follower_never_reports_a_run_as_not_done_that_its_lost_leader_has_appended() {
+    check(&["forwarded-run-counts-as-not-done"], || {
+        for pause in [200, 300, 400, 600] {
+            let (mut world, [leader, follower, other]) = ready(100);
+            let last = world.node(follower).consensus().expect("it is a member").1.last;
+            writes(&mut world, follower, Op::Write(0));
+            world.run_for(pause);
+            world.crash(leader);
+            world.run_until(|it| {
+                it.hosts[follower]
+                    .process
+                    .as_ref()
+                    .and_then(|it| it.consensus())
+                    .is_some_and(|(_, raft, _)| raft.last.term > last.term && raft.commit == raft.last.index)
+            });
+            world.crash(other);
+            world.run_for(11 * SECOND);
+            world.judge();
+        }
+    });
+}
+
+#[test]
+fn calls_that_time_out_in_the_log_go_on_alone_with_their_numbers() {
+    check(&["rest-of-a-run-is-renumbered"], || {
         let (mut world, [leader, one, other]) = ready(100);
         [one, other]
             .into_iter()
@@ -47,8 +96,8 @@ fn members_that_time_out_in_the_log_go_on_alone_with_their_numbers() {
 }
 
 #[test]
-fn read_waits_for_a_batch_of_writes_only_if_one_was_abandoned() {
-    check(&["read-overtakes-a-batch"], || {
+fn read_waits_for_a_run_of_writes_only_if_one_was_abandoned() {
+    check(&["read-overtakes-a-run"], || {
         let (mut world, [leader, one, other]) = ready(100);
         [one, other].into_iter().for_each(|host| world.hosts[host].drive.hangs_until = world.now + 200 * MS);
         let ([.., last], read) = (writes(&mut world, leader, Op::Write(0)), world.call(leader, Op::Read(0)));
@@ -106,16 +155,29 @@ fn remote_callers_of_a_slow_disk_share_each_fsync() {
     });
 }
 
-/// Lets each fault meet batches that mix a node's own calls with those of remote clients. Some of the calls panic, and some
-/// are dropped by their callers. Returns the number of acknowledged writes.
+/// Lets each fault meet runs that mix a node's own calls with those of remote clients. Some of the calls have keys, some
+/// panic, and some are dropped by their callers. In every third cluster, two builds have only cluster version 11 at first.
+/// Returns the number of acknowledged writes.
 fn run(seed: u64) -> usize {
     let mut world = World::random(seed);
     world.add_cluster(3, if seed % 4 == 3 { Build::Database } else { Build::Model });
+    let old_hosts = if seed % 3 == 1 { 1..3 } else { 0..0 };
+    old_hosts.clone().for_each(|host| world.hosts[host].settings.cluster_version = 11);
     world.form();
     world.hosts[0].watch();
     let clients = [0, 1, 2].map(|host| world.add_client("ann", host, 10 * SECOND));
     for round in 0..24 {
+        if let Some(host) = old_hosts.clone().find(|host| round == 4 * host) {
+            world.hosts[host].settings.cluster_version = CLUSTER_VERSION;
+            world.crash_into(host, world.hosts[host].settings.build);
+        } else if round > 8 && !old_hosts.is_empty() {
+            world.order(0, Ask::Call(Call::Other(Request::Raise(Version::new(CLUSTER_VERSION, 0)))));
+        }
         world.crowd();
+        for _ in 0..world.rng.below(12) {
+            let host = world.any_host();
+            world.call(host, Op::KeyedWrite);
+        }
         for client in clients {
             for _ in 0..world.rng.below(8) {
                 world.call(client, Op::Write(0));
@@ -144,18 +206,20 @@ fn run(seed: u64) -> usize {
 }
 
 #[test]
-fn batches_keep_the_promises_of_single_calls_under_random_faults() {
+fn runs_keep_the_promises_of_single_calls_under_random_faults() {
     let writes: usize = seeds(4).map(run).sum();
     println!("{writes} writes were acknowledged");
     assert!(writes > 0);
 }
 
 #[test]
-fn random_batches_find_a_doubled_member_and_a_repeated_index() {
+fn random_faults_find_a_doubled_call_a_lost_call_and_a_repeated_index() {
     when_thorough(|| {
-        for (name, finding) in
-            [("commands-share-an-index", "share an index"), ("unbatched-write-is-renumbered", "exactly once")]
-        {
+        for (name, finding) in [
+            ("commands-share-an-index", "share an index"),
+            ("run-loses-a-command", ""),
+            ("rest-of-a-run-is-renumbered", "exactly once"),
+        ] {
             let bug = planted::find(name).expect("the bug is in the catalogue");
             let is_found = |seed: &u64| {
                 let result = planted::with(bug, || catch_unwind(|| run(*seed))).0;
@@ -167,7 +231,7 @@ fn random_batches_find_a_doubled_member_and_a_repeated_index() {
 }
 
 #[test]
-fn queries_that_turn_slow_within_a_batch_end_its_step() {
+fn queries_that_turn_slow_within_a_run_end_its_step() {
     check(&["lap-ignores-the-pulse"], || {
         keeps_its_leader(|world, leader| {
             for cost in [[0; 70], [60 * MS; 70]].concat() {
