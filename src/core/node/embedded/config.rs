@@ -16,7 +16,7 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SESSION_WINDOW: u64 = 8 << 10;
 const SESSION_REPLY_BYTES: usize = 4 << 20;
 
-/// The bytes of entries at which a batch of calls is full.
+/// The bytes of entries at which a run of calls is full.
 const RUN_BYTES: usize = 256 << 10;
 
 /// The settings for one start of an [`Embedded`](super::Embedded) node. They cannot be cloned, because each start needs
