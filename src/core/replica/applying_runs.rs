@@ -14,7 +14,7 @@ use super::envelope::once_in;
 use super::failed_entry::Progress;
 use super::supervised::Laps;
 use super::{Actions, Kind, Replica, StateMachine, Tag};
-use crate::raft::{Entry, EntryKind, Fault};
+use crate::raft::{Entry, EntryKind, Fault, LogId, LogIndex};
 
 /// How far the loop has come.
 #[derive(Default)]
@@ -27,14 +27,14 @@ struct Position {
 
 impl<S: StateMachine> Replica<S> {
     /// Returns whether `entry`, the first of the backlog, follows the last applied entry at the same moment. The caller has
-    /// checked that it may be applied in this step.
+    /// checked that it may be applied in this step. The run would end at the index `last` at the latest.
     #[inline]
-    pub(super) fn continues_run(&self, entry: &Entry) -> bool {
+    pub(super) fn continues_run(&self, entry: &Entry, last: LogIndex) -> bool {
         let machine = &self.machine;
         self.kind().program.is_some()
             && (entry.id.term, entry.id.index) == (machine.applied.term, machine.applied.index + 1)
             && entry.stamp == machine.stamp
-            && entry.id.term == self.raft.last_id().term
+            && !self.raft.is_suspect(LogId::new(entry.id.term, last))
             && machine.version.has_keys()
             && machine.parts.len == 0
             && !self.is_blocked()

@@ -7,6 +7,30 @@
 use alloc::collections::VecDeque;
 
 use crate::raft::{Entries, Entry, LogIndex};
+use crate::time::Micros;
+
+/// The nanoseconds of a slice whose driver steps again at once.
+const SHORT_SLICE: u64 = 100_000;
+
+/// The time for which one step of an embedded follower applies entries. The default is no limit.
+///
+/// Nothing leaves a node during a step, so with short slices a follower acknowledges new entries sooner. But it may share its
+/// thread with busy tasks, and would then fall behind. So a slice lasts at least as long as the node has waited for it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Slice(Option<u64>);
+
+impl Slice {
+    /// Returns the slice of a step that begins `elapsed` after the last step, which has applied entries for `spent` nanoseconds.
+    pub(super) fn after(elapsed: Micros, spent: u64, has_left_entries: bool) -> Self {
+        let waited = if has_left_entries { elapsed.saturating_mul(1_000).saturating_sub(spent) } else { 0 };
+        Self(Some(SHORT_SLICE.max(waited)))
+    }
+
+    #[inline]
+    pub(super) fn nanos(self) -> u64 {
+        self.0.unwrap_or(u64::MAX)
+    }
+}
 
 /// The committed entries that are not yet applied, in log order. They are stored in *runs*: the batches in
 /// which the Raft core handed them out.
@@ -22,6 +46,7 @@ pub(super) struct Backlog {
     /// Whether applying is deferred until the next `Event::Wake`, so that a follower can store new entries
     /// first.
     pub(super) is_postponed: bool,
+    pub(super) slice: Slice,
 }
 
 impl Backlog {
@@ -105,6 +130,13 @@ impl Backlog {
 mod tests {
     use super::*;
     use crate::raft::testing::entries;
+
+    #[test]
+    fn slice_is_short_unless_entries_have_waited_for_the_step() {
+        let slices = [(110, true), (5_100, true), (5_100, false)]
+            .map(|(elapsed, has_left)| Slice::after(elapsed, 100_000, has_left));
+        assert_eq!(slices.map(Slice::nanos), [SHORT_SLICE, 5_000_000, SHORT_SLICE]);
+    }
 
     #[test]
     fn backlog_skips_to_a_snapshot_only_once_it_has_the_last_entry_of_that_snapshot() {
