@@ -17,7 +17,7 @@ use crate::time::Micros;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forwarded {
     /// The id that the forwarding node gave the request. A process never reuses an id, except that requests for
-    /// further chunks of a streamed reply carry the id of the original read.
+    /// further chunks of a streamed reply carry the id of the original read. The ids after that of a run belong to its calls.
     pub id: u64,
     /// The id of the client's connection to the forwarding node. Requests from the same connection keep their
     /// order.
@@ -81,7 +81,7 @@ impl Forwarded {
             Request::Unblock => (10, 0, 0, 0),
             Request::Part { offset, len, .. } => (11, *offset, *len, 0),
             // Kind 12 is sent only from cluster version 12 on.
-            Request::Run(run) if run.has_writes() => (12, run.first(), 0, 0),
+            Request::Run(run) if run.has_writes() => (12, 0, 0, 0),
             // The remaining requests are never forwarded. They map to kind 5, which `unpack` rejects.
             Request::ReadLocal(_)
             | Request::Reconfigure(_)
@@ -144,7 +144,7 @@ impl Forwarded {
                 9 if session <= 1 => Request::Block { command: data, is_query: session == 1, waited: seq },
                 10 if data.is_empty() => Request::Unblock,
                 11 => Request::Part { offset: session, len: seq, bytes: data },
-                12 => Request::Run(Run::of_peer(session, data).ok_or(MALFORMED)?),
+                12 => Request::Run(Run::of_peer(id, data).ok_or(MALFORMED)?),
                 _ => return Err(MALFORMED),
             };
             if owner.is_some() {

@@ -134,6 +134,11 @@ impl<S: StateMachine> Outbox<S> {
         self.last_tag
     }
 
+    /// Sets the next `count` tags aside for the calls of the run that has got the last tag.
+    pub(super) const fn skip_tags(&mut self, count: u64) {
+        self.last_tag += count;
+    }
+
     /// Returns the number of tags that have been used, which shows whether requests keep arriving.
     pub(super) const fn tags_used(&self) -> u64 {
         self.last_tag

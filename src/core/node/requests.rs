@@ -405,6 +405,8 @@ impl Requests {
             self.end_local_read(read, outcome, cx);
         } else if let Some(delegated) = self.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
+        } else if self.writes.runs.has_call(tag) {
+            self.end_forwarded_call(tag, outcome, cx);
         } else if !self.end_stray(tag, outcome.clone(), cx.out) {
             self.marker_applied(tag, cx);
             return Some(outcome);

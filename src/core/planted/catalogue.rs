@@ -208,7 +208,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("rest-of-a-run-is-renumbered", Clerk, "a write whose run has timed out is retried with a new sequence number", "embedded"),
     bug("read-overtakes-a-run", Clerk, "a read does not wait for an abandoned write that is in a run", "embedded"),
     bug("run-loses-a-command", Replica, "one command of a run gets no entry, and its caller gets the reply to the next", "embedded"),
-    bug("forwarded-run-counts-as-not-done", Node, "a follower finds no trace of its run in the log, and reports that it has not run", "embedded"),
+    bug("forwarded-run-has-no-origin", Node, "a follower finds no trace of its run in the log, and reports that it has not run", "embedded"),
     bug("callers-are-not-gathered", Clerk, "the first caller that returns gets a log write of its own", "embedded"),
     bug("follower-keeps-no-trail", Replica, "an embedded node drops the entries that `trailing_bytes` promises to keep", "embedded"),
     bug("lap-ignores-the-pulse", Replica, "many slow queries run in one step after quick ones, and cause an election", "embedded"),

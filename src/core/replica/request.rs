@@ -259,6 +259,7 @@ impl Request {
     #[inline]
     pub(crate) fn traced(self, origin: Origin) -> Self {
         let (owner, request) = match self {
+            Self::Run(run) => return Self::Run(run.traced(origin.process)),
             Self::Signed(signed) => (signed.owner, signed.request),
             request => (None, request),
         };

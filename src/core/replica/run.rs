@@ -5,7 +5,7 @@
 //! and watches, all of which count log entries. Commands that shared an entry would need a second kind of index.
 //!
 //! The replica reports the outcome of each call as soon as that is known. The run itself ends with an empty reply after its last
-//! call. **A run is refused only if none of its calls was admitted.** Its clerk retries the calls singly after any failure.
+//! call. Any other outcome of a run holds for each call that has none of its own, and the clerk retries those singly.
 //!
 //! ```text
 //! call   length u32 | the data of the command's entry, or the query
@@ -20,11 +20,11 @@ use bytes::Bytes;
 
 use super::envelope::{self, Envelope};
 use super::pending::Waiter;
-use super::{Actions, Outcome, Phase, Replica, Request, Signed, StateMachine, Tag};
+use super::{Actions, Origin, Outcome, Phase, Replica, Request, Signed, StateMachine, Tag};
 use crate::raft;
 
 /// The bit that sets the tags of the calls in runs apart from those of requests.
-pub(crate) const CALL: Tag = 1 << 63;
+const CALL: Tag = 1 << 63;
 
 /// The bytes before each call, which hold its length.
 const PREFIX: usize = 4;
@@ -94,16 +94,31 @@ fn ranges_in(data: &[u8]) -> impl Iterator<Item = Range<usize>> {
 }
 
 impl Run {
-    /// Returns the run that a peer has forwarded, or `None` unless `data` consists of one or more commands within sessions.
-    pub(crate) fn of_peer(first: u64, data: Bytes) -> Option<Self> {
+    /// Returns the run that a peer has forwarded under `tag`, or `None` unless `data` consists of one or more commands within
+    /// sessions. The ids of the calls follow that tag.
+    pub(crate) fn of_peer(tag: Tag, data: Bytes) -> Option<Self> {
         let (mut len, mut end) = (0, 0);
         for range in ranges_in(&data) {
             (len, end) = (len + 1, range.end);
             let call = &data[range];
             envelope::once_in(call).filter(|_| envelope::origin_of(call).is_none())?;
         }
-        let are_ids_valid = first < CALL - u64::from(len);
-        (len > 0 && end == data.len() && are_ids_valid).then_some(Self { first, len, has_writes: true, data })
+        let first = tag.checked_add(u64::from(len) + 1).map(|_| tag + 1)?;
+        (len > 0 && end == data.len()).then_some(Self { first, len, has_writes: true, data })
+    }
+
+    /// Returns this run of a peer with an origin for each call, which consists of `process` and the call's id.
+    #[inline(never)]
+    pub(super) fn traced(self, process: u64) -> Self {
+        planted!("forwarded-run-has-no-origin" => return self);
+        let mut run = RunBuilder {
+            len: 0,
+            data: Vec::with_capacity(self.data.len() + self.len() * envelope::SENDER_LEN),
+        };
+        for (range, tag) in ranges_in(&self.data).zip(self.first..) {
+            run.push([&envelope::head_of_traced(Origin { process, tag }), &self.data[range]]);
+        }
+        run.finish(self.first, true)
     }
 
     pub(crate) const fn first(&self) -> u64 {
@@ -143,9 +158,9 @@ impl Run {
                 return Request::Read(self.data.slice(range));
             };
             let request = Request::Once { session, seq, ack, command: self.data.slice_ref(command) };
-            match envelope::owner_of(call) {
-                None => request,
-                owner => Request::Signed(Box::new(Signed { owner, origin: None, request })),
+            match (envelope::owner_of(call), envelope::origin_of(call)) {
+                (None, None) => request,
+                (owner, origin) => Request::Signed(Box::new(Signed { owner, origin, request })),
             }
         })
     }
@@ -272,7 +287,9 @@ mod tests {
             Request::Signed(Box::new(Signed { owner: Some(9), origin: None, request: once(2, "abc") }));
         assert_eq!(Vec::from_iter(run.requests()), [once(1, ""), owned]);
         assert_eq!(Vec::from_iter(run.commands()), [&b""[..], b"abc"]);
-        assert_eq!(Run::of_peer(5, run.data.clone()), Some(run));
+        assert_eq!(Run::of_peer(4, run.data.clone()).as_ref(), Some(&run));
+        let traced = run.requests().zip(5..).map(|(it, tag)| it.traced(Origin { process: 3, tag }));
+        assert!(run.clone().traced(3).requests().eq(traced));
     }
 
     #[test]
@@ -284,6 +301,6 @@ mod tests {
         for data in [Vec::new(), cut, longer, framed(b"\x01write"), framed(b"\x06amend"), framed(&traced)] {
             assert_eq!(Run::of_peer(1, data.into()), None);
         }
-        assert_eq!(Run::of_peer(CALL - 1, run.data.clone()), None);
+        assert_eq!(Run::of_peer(Tag::MAX - 1, run.data.clone()), None);
     }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::{Answer, App, Call, Command, Run, Table, Timer, Words};
-use crate::internal::{Demands, Fingerprint, Outline, Program};
+use crate::internal::{Demands, Fingerprint, Names, Outline, Program};
 use crate::redis::resp::write;
 use crate::replica::{Context, RestoreError, Restorer, StateError, StateMachine, View};
 use crate::time::Millis;
@@ -68,7 +68,7 @@ fn demands<A: App>(command: &[u8]) -> Result<Demands, String> {
     match Words::unpack(&command[..sample_len]).as_ref().and_then(find::<A>) {
         Some(known) => {
             let all = [xxh3_64(known.info.name.as_bytes())].into();
-            Ok(Demands { all, follow_from_skeleton: true, sample_len })
+            Ok(Demands { all, names: Some(Names::default()), sample_len })
         }
         None => Err(format!("unknown command '{}'", name[..name.len().min(64)].escape_ascii())),
     }
@@ -106,7 +106,7 @@ impl<A: App> StateMachine for AppState<A> {
             check: |command, _| demands::<A>(command).map(drop),
             demands: |command, _| demands::<A>(command),
             name: |command| Words::first(command).map(|(name, _)| name),
-            skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
+            skeleton: |command, _| Words::first(command).map(|(name, _)| xxh3_64(name)),
             each_form: |command, take| _ = take(command),
             can_read_reply: |_| true,
             reply_to_panic: |message, out| {

@@ -11,7 +11,6 @@ impl Options {
     /// Lets the node pass for an older build, so that its cluster stays at `cluster_version`.
     #[cfg(feature = "sim")]
     #[doc(hidden)]
-    #[must_use]
     pub const fn passing_for(self, cluster_version: u16) -> Self {
         Self { cluster_version, ..self }
     }

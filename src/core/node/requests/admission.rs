@@ -70,7 +70,8 @@ impl Requests {
             Request::ReadLocal(_) => scene.floor.is_below().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
             Request::Part { .. } => Some(Refused::TooLarge),
-            Request::Run(run) if run.log_bytes() > scene.node.config.raft.max_entry_bytes => {
+            // With the origins of its calls, a run must still need less space than the longest entry.
+            Request::Run(run) if run.log_bytes() > scene.node.config.raft.max_entry_bytes / 4 * 3 => {
                 Some(Refused::TooLarge)
             }
             _ if long => self.check_long(request, scene.node),

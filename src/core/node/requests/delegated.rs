@@ -203,9 +203,7 @@ impl Requests {
             (sender.last, delegated.sender) = (id.max(sender.last), sender.serial);
             refused =
                 refused.or(sender.refusals.contain(connection, epoch, id).then_some(Refused::AfterRefusal));
-            if !request.is_run() {
-                request = request.traced(Origin { process, tag: id });
-            }
+            request = request.traced(Origin { process, tag: id });
         }
         self.delegated_bytes += bytes;
         match refused {

@@ -4,14 +4,13 @@
 
 use alloc::vec::Vec;
 
-use super::Requests;
 use super::queue::Asked;
+use super::{Destination, Requests};
 use crate::codec::forward::{Answered, Forwarded};
 use crate::codec::peer::PeerMessage;
 use crate::node::LinkId;
 use crate::node::context::{Context, Situation};
 use crate::raft::NodeId;
-use crate::replica::run::CALL;
 use crate::replica::{self, Outcome, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -100,10 +99,15 @@ impl Requests {
         {
             cx.out.inbox.push(replica::Event::Contact { peer });
         }
-        let mut has_run = None;
         for Answered { id, outcome } in answers {
-            if id & CALL != 0 && *has_run.get_or_insert_with(|| self.writes.has_run_on(link)) {
-                self.call_answered(id, outcome, cx.node);
+            if self.writes.runs.has_call(id) {
+                // In the other cases, this node's log will show the outcome.
+                if self.writes.destination() == Some(Destination::Link(link))
+                    && outcome != Outcome::Undetermined
+                    && !is_foreign_reply(&outcome, cx.node)
+                {
+                    self.end_forwarded_call(id, outcome, cx);
+                }
             } else if let Some(outcome) = self.write_answered(link, id, outcome, cx) {
                 self.part_answered(link, id, cx);
                 self.read_answered(link, id, outcome, cx);

@@ -51,6 +51,7 @@ fn run_of_a_follower_is_applied_once_wherever_its_leader_fails() {
                 world.hosts[leader].cut_until = world.now + 2 * SECOND;
             }
             world.finish_calls();
+            assert_eq!(world.node(follower).status().counters.undetermined, 0, "its log shows each outcome");
             world.judge();
             assert!(world.calls.all.iter().all(is_done));
         }
@@ -60,7 +61,7 @@ fn run_of_a_follower_is_applied_once_wherever_its_leader_fails() {
 /// The follower learns from the next leader's entry that its old route has ended. It then loses that leader too.
 #[test]
 fn follower_never_reports_a_run_as_not_done_that_its_lost_leader_has_appended() {
-    check(&["forwarded-run-counts-as-not-done"], || {
+    check(&["forwarded-run-has-no-origin"], || {
         for pause in [200, 300, 400, 600] {
             let (mut world, [leader, follower, other]) = ready(100);
             let last = world.node(follower).consensus().expect("it is a member").1.last;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replica::SessionError;
-use crate::replica::run::{CALL, run_of};
+use crate::replica::run::run_of;
 
 /// Returns two commands, with the ids 7 and 8, in a session that does not exist.
 fn run() -> Request {
@@ -22,30 +22,34 @@ fn calls_of_a_local_run_end_at_the_clerk() {
 fn leader_answers_each_call_of_a_forwarded_run_and_then_the_run() {
     let mut leader = Lone::leader();
     assert_eq!(leader.forward(3, run()).answers, []);
-    let answers = leader.after(TIMEOUT).answers;
     assert_eq!(
-        answers,
-        [(CALL | 7, Outcome::Undetermined), (CALL | 8, Outcome::Undetermined), (3, reply(""))]
+        leader.after(TIMEOUT).answers,
+        [(4, Outcome::Undetermined), (5, Outcome::Undetermined), (3, reply(""))]
     );
     assert_eq!(*leader.node.requests.for_clerk(), []);
 }
 
 #[test]
-fn follower_takes_the_answers_to_calls_only_while_it_has_forwarded_a_run() {
+fn forwarded_run_takes_one_outcome_for_each_call_and_ends_with_the_last() {
     let mut follower = Lone::follower();
-    let forwards = follower.ask(1, run()).forwards;
-    assert_eq!(Vec::from_iter(forwards.iter().map(|it| &it.request)), [&run()]);
-    follower.answer(CALL | 7, reply("1"));
-    assert_eq!(follower.answer(forwards[0].id, reply("")).replies, [(1, reply(""))]);
-    follower.answer(CALL | 8, reply("2"));
-    assert_eq!(*follower.node.requests.for_clerk(), [(7, reply("1"))]);
+    let tag = follower.ask(1, run()).forwards[0].id;
+    assert_eq!(follower.ask(2, write("c")).forwards[0].id, tag + 3);
+    for text in ["2", "again"] {
+        assert_eq!(follower.answer(tag + 2, reply(text)).replies, []);
+    }
+    assert_eq!(follower.answer(tag + 1, reply("1")).replies, [(1, reply(""))]);
+    assert_eq!(*follower.node.requests.for_clerk(), [(8, reply("2")), (7, reply("1"))]);
 }
 
 #[test]
-fn follower_does_not_look_for_a_run_in_its_log() {
+fn follower_takes_a_withheld_reply_from_its_log() {
     let mut follower = Lone::follower();
-    let id = follower.ask(1, run()).forwards[0].id;
-    assert_eq!(follower.answer(id, Outcome::Undetermined).replies, [(1, Outcome::Undetermined)]);
+    let tag = follower.ask(1, run()).forwards[0].id;
+    for (id, outcome) in [(tag + 1, reply("1")), (tag + 2, Outcome::Undetermined), (tag, reply(""))] {
+        assert_eq!(follower.answer(id, outcome).replies, []);
+    }
+    assert_eq!(follower.call(|node| node.finish(tag + 2, reply("2"))).replies, [(1, reply(""))]);
+    assert_eq!(*follower.node.requests.for_clerk(), [(7, reply("1")), (8, reply("2"))]);
 }
 
 #[test]
