@@ -33,9 +33,6 @@ const CACHE_SIZE: usize = 4;
 /// The number of most recent runs that a lookup scans linearly before it falls back to binary search.
 const RECENT: usize = 3;
 
-/// The number of entries from which a run is long.
-const LONG_RUN: u64 = 32;
-
 /// The maximum number of entries in `tail` before they are turned into a run. The limit bounds the time of a
 /// linear scan within a run.
 const MAX_TAIL: usize = 1024;
@@ -291,14 +288,6 @@ impl Log {
                 self.run(from, end)
             }
         }
-    }
-
-    /// Returns the last index of the run that begins at `from`, if there is one and it has many entries. Handing such a run out
-    /// on its own is cheaper than copying it together with the next. Returns the highest index otherwise.
-    #[inline]
-    pub(super) fn end_of_long_run(&self, from: LogIndex) -> LogIndex {
-        let run = self.chunks.get(self.chunk_index(from)).map(|it| &it.run);
-        run.filter(|it| it.from == from && it.to - from >= LONG_RUN).map_or(LogIndex::MAX, |it| it.to)
     }
 
     #[inline(never)]
