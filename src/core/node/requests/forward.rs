@@ -101,7 +101,7 @@ impl Requests {
         }
         for Answered { id, outcome } in answers {
             if self.writes.runs.has_call(id) {
-                // In the other cases, this node's log will show the outcome.
+                // An answer that is unknown, unreadable or from an old link is ignored, because this node's log shows the outcome.
                 if self.writes.destination() == Some(Destination::Link(link))
                     && outcome != Outcome::Undetermined
                     && !is_foreign_reply(&outcome, cx.node)
