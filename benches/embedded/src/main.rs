@@ -9,6 +9,7 @@
 //! | `short`, `long`, `slow` | `overload.rs` | ten times more writes than the cluster can take |
 //! | `reads` | `reads.rs` | local reads beside a plain `RwLock`, and writes beside a reader |
 //! | `remote` | `remote.rs` | a remote client's writes beside local ones |
+//! | `features [ROW]` | `features.rs` | each kind of call through each interface, with five values |
 //! | `etcd ETCD put\|get\|watch` | `beside_etcd.rs` | remote clients of `Kv` beside those of etcd |
 //! | `large plain\|persistent ENTRIES NODES` | `large.rs` | a snapshot, a restart and a new node |
 //! | `crowd CLIENTS` | `crowd.rs` | thousands of remote clients through the loss of the leader |
@@ -24,6 +25,7 @@ mod chores;
 mod cluster;
 mod crowd;
 mod etcd;
+mod features;
 mod large;
 mod map;
 mod nodes;
@@ -53,6 +55,7 @@ fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
     match *case {
         [case @ ("short" | "long" | "slow")] => overload::run::<D>(runtime, case),
         ["reads"] => reads::run::<D>(runtime),
+        ["features", ref filter @ ..] => features::run::<D>(runtime, &filter.concat()),
         ["remote"] => remote::run::<D>(runtime),
         ["etcd", server, work] => beside_etcd::run::<D>(runtime, server, work),
         ["large", map @ ("plain" | "persistent"), entries, nodes] => {

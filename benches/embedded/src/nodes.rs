@@ -87,10 +87,19 @@ pub fn leadership<M: Model, D: Driver>(runtime: &Runtime, node: &Node<M, D>) -> 
     Ok((raft.term, raft.leader.ok_or("no leader")?.0))
 }
 
-/// Starts three nodes in this process, and calls `work` with their leader. Prints the number of elections meanwhile.
+/// Like [`with_nodes`], for `work` that needs only the leader.
 pub fn with_leader<M: Model, D: Spawn>(
     runtime: &Runtime,
     work: impl FnOnce(&Node<M, D>) -> Result<()>,
+) -> Result<()> {
+    with_nodes(runtime, |leader, _| work(leader))
+}
+
+/// Starts three nodes in this process, and calls `work` with their leader and a follower. Prints the number of elections
+/// meanwhile.
+pub fn with_nodes<M: Model, D: Spawn>(
+    runtime: &Runtime,
+    work: impl FnOnce(&Node<M, D>, &Node<M, D>) -> Result<()>,
 ) -> Result<()> {
     let (root, bind) = (TempDir::new()?, || TcpListener::bind("127.0.0.1:0"));
     let (ports, mut nodes) = ([bind()?, bind()?, bind()?], Vec::new());
@@ -100,7 +109,7 @@ pub fn with_leader<M: Model, D: Spawn>(
         nodes.push(D::spawn(runtime, Config::cluster("bench", id, (1..).zip(&addresses)), files, port)?);
     }
     let (term, leader) = leadership(runtime, &nodes[0])?;
-    work(&nodes[leader as usize - 1])?;
+    work(&nodes[leader as usize - 1], &nodes[leader as usize % 3])?;
     println!("new terms: {}", leadership(runtime, &nodes[0])?.0 - term);
     Ok(nodes.iter().try_for_each(|node| runtime.block_on(node.shutdown()))?)
 }

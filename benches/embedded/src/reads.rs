@@ -1,7 +1,7 @@
 //! Compares local reads from two threads with those of a plain `RwLock`, among 10,000 keys. Then compares the writes of 64
 //! callers beside a ceaseless reader with those beside a thread that is as busy with a map of its own.
 //!
-//! A closure only looks at its value. A query owns its key and clones its value, which the `RwLock` is spared.
+//! A closure only looks at its value. A query owns its key and clones its value, and so does its `RwLock`.
 
 use std::hint::black_box;
 use std::sync::RwLock;
@@ -51,6 +51,10 @@ pub fn run<D: Spawn>(runtime: &Runtime) -> Result<()> {
         let (reader, lock) =
             (leader.reader(), RwLock::new(runtime.block_on(leader.inspect(|it| Map::clone(it)))?));
         let locked = async |key: &str| lock.read().ok()?.plain.get(key).map(String::len);
+        let cloned = async |key: &str| {
+            let key = black_box(String::from(key));
+            Some(black_box(lock.read().ok()?.plain.get(&key).cloned())?.len())
+        };
         let by_closure = async |freshness, key: &str| {
             reader.read_local_with(freshness, |map| map.plain.get(key).map(String::len)).await.ok()?
         };
@@ -62,7 +66,7 @@ pub fn run<D: Spawn>(runtime: &Runtime) -> Result<()> {
             let base = rate(runtime, 2, locked);
             ratios[0].push(rate(runtime, 2, async |key| by_closure(Freshness::Any, key).await) / base);
             ratios[1].push(rate(runtime, 2, async |key| by_closure(RECENT, key).await) / base);
-            ratios[2].push(rate(runtime, 2, by_query) / base);
+            ratios[2].push(rate(runtime, 2, by_query) / rate(runtime, 2, cloned));
         }
         for _ in 0..ROUNDS {
             let writes = |read: &dyn Fn() -> f64| {

@@ -170,7 +170,9 @@ impl<S: StateMachine> Node<S> {
             digest: 0,
             size: StateSize::default(),
             sessions: load.0,
-            pending: self.requests.in_progress() + self.replica().map_or(0, |it| it.further_calls()),
+            pending: self.requests.in_progress()
+                + self.requests.further_calls()
+                + self.replica().map_or(0, |it| it.further_calls()),
             saves,
             counters,
         }

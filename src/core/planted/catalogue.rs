@@ -210,6 +210,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("run-loses-a-command", Replica, "one command of a run gets no entry, and its caller gets the reply to the next", "embedded"),
     bug("forwarded-run-has-no-origin", Node, "a follower finds no trace of its run in the log, and reports that it has not run", "embedded"),
     bug("callers-are-not-gathered", Clerk, "the first caller that returns gets a log write of its own", "embedded"),
+    bug("slice-ignores-the-wait", Replica, "a follower whose thread has other work applies too little in each step, and falls behind", "embedded"),
     bug("follower-keeps-no-trail", Replica, "an embedded node drops the entries that `trailing_bytes` promises to keep", "embedded"),
     bug("lap-ignores-the-pulse", Replica, "many slow queries run in one step after quick ones, and cause an election", "embedded"),
     bug("measured-time-is-not-counted", Replica, "many short queries or commands run in one step, and cause an election", "embedded"),

@@ -22,6 +22,7 @@ pub(super) struct Slice(Option<u64>);
 impl Slice {
     /// Returns the slice of a step that begins `elapsed` after the last step, which has applied entries for `spent` nanoseconds.
     pub(super) fn after(elapsed: Micros, spent: u64, has_left_entries: bool) -> Self {
+        planted!("slice-ignores-the-wait" => return Self(Some(SHORT_SLICE)));
         let waited = if has_left_entries { elapsed.saturating_mul(1_000).saturating_sub(spent) } else { 0 };
         Self(Some(SHORT_SLICE.max(waited)))
     }

@@ -50,6 +50,11 @@ impl ForwardedRuns {
         self.0.iter().filter(|it| it.left < it.has_ended.len()).map(|it| it.tag).collect()
     }
 
+    /// Returns the number of calls in flight beyond the first of each run.
+    pub(super) fn further_calls(&self) -> usize {
+        self.0.iter().map(|it| it.left.saturating_sub(1)).sum()
+    }
+
     /// Returns the position of the run that has the call `tag`, and that of the call within it.
     #[inline]
     fn find(&self, tag: Tag) -> Option<(usize, usize)> {
@@ -65,6 +70,11 @@ impl ForwardedRuns {
 }
 
 impl Requests {
+    /// Returns the number of forwarded calls that `in_progress` leaves out, because it counts each run as one request.
+    pub(in crate::node) fn further_calls(&self) -> usize {
+        self.writes.runs.further_calls()
+    }
+
     /// Passes on the outcomes of the calls that have `ended` in this node's replica.
     #[inline(never)]
     pub(in crate::node) fn end_calls(&mut self, ended: &mut Vec<EndedCall>, counters: &mut Counters) {

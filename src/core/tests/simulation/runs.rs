@@ -242,6 +242,21 @@ fn queries_that_turn_slow_within_a_run_end_its_step() {
     });
 }
 
+/// The follower shares its thread with a task that runs for 5 ms at a time.
+#[test]
+fn busy_follower_keeps_up_with_its_leader() {
+    check(&["slice-ignores-the-wait"], || {
+        let (mut world, [leader, follower, _]) = ready(100);
+        for _ in 0..100 {
+            writes(&mut world, leader, Op::Write(20));
+            world.hosts[follower].busy_until = world.now + 5 * MS;
+            world.run_for(5 * MS);
+        }
+        let [ahead, behind] = [leader, follower].map(|host| world.node(host).status().applied);
+        assert!(ahead > 1_900 && ahead - behind <= 100, "the follower has applied {behind} of {ahead}");
+    });
+}
+
 #[test]
 fn new_leader_still_has_the_entries_that_a_lagging_follower_needs() {
     check(&["follower-keeps-no-trail"], || {

@@ -41,6 +41,12 @@ fn item(rest: &mut &[u8], names: &Names, is_key: bool, depth: u8) -> Option<u64>
 }
 
 fn container(rest: &mut &[u8], names: &Names, major: u8, len: u64, depth: u8) -> Option<u64> {
+    if major == LIST
+        && len > LONGEST_TUPLE
+        && let Some(kinds) = kinds_of_bytes(rest, len)
+    {
+        return Some(mix(major.into(), kinds));
+    }
     let (mut hash, mut kinds, mut previous) = (u64::from(major), 0, 0);
     for _ in 0..len {
         let key = if major == MAP { item(rest, names, true, depth)? } else { 0 };
@@ -55,4 +61,25 @@ fn container(rest: &mut &[u8], names: &Names, major: u8, len: u64, depth: u8) ->
         }
     }
     Some(mix(hash, kinds))
+}
+
+/// Fast path for a `Vec<u8>`, which serde writes as a list of integers. Passes over `len` items if all are bytes, and returns
+/// the same bits for their kinds as `container` would.
+#[inline(never)]
+fn kinds_of_bytes(list: &mut &[u8], mut len: u64) -> Option<u64> {
+    /// The head of an integer whose value is in the next byte. A smaller head is itself the value.
+    const BYTE: u8 = 24;
+    let (mut rest, mut in_any, mut in_all) = (*list, u8::MIN, u8::MAX);
+    while len > 0 {
+        (rest, len, in_any, in_all) = match rest {
+            [BYTE, a, BYTE, b, BYTE, c, BYTE, d, tail @ ..] if len >= 4 => {
+                (tail, len - 4, in_any | a | b | c | d, in_all & a & b & c & d)
+            }
+            [BYTE, a, tail @ ..] | [a @ ..BYTE, tail @ ..] => (tail, len - 1, in_any | a, in_all & a),
+            _ => return None,
+        };
+    }
+    *list = rest;
+    // The width of a byte depends only on its highest bit.
+    Some(1 << width(in_any.into()) | 1 << width(in_all.into()))
 }

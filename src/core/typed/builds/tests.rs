@@ -262,6 +262,20 @@ fn only_one_whole_value_has_a_skeleton() {
 }
 
 #[test]
+fn list_of_bytes_has_the_skeleton_of_its_items() {
+    let of = |bytes: &[u8]| skeleton::of(bytes, &Default::default()).expect("the list is whole");
+    let skeletons = [[3, 100], [3, 200], [130, 200]].map(|values: [u8; 2]| {
+        let (mut short, values) = (Vec::new(), values.repeat(5));
+        crate::typed::encode(&values, &mut short).unwrap();
+        // Integers of two bytes take the general path.
+        let long = Vec::from_iter([0x8a].into_iter().chain(values.iter().flat_map(|it| [25, 0, *it])));
+        assert_eq!(of(&short), of(&long));
+        of(&short)
+    });
+    assert_eq!(alloc::collections::BTreeSet::from(skeletons).len(), 3);
+}
+
+#[test]
 fn programs_conflict_only_without_any_common_name() {
     #[derive(Serialize, Deserialize)]
     enum Renamed {

@@ -33,6 +33,7 @@ fn leader_answers_each_call_of_a_forwarded_run_and_then_the_run() {
 fn forwarded_run_takes_one_outcome_for_each_call_and_ends_with_the_last() {
     let mut follower = Lone::follower();
     let tag = follower.ask(1, run()).forwards[0].id;
+    assert_eq!(follower.node.status().pending, 2);
     assert_eq!(follower.ask(2, write("c")).forwards[0].id, tag + 3);
     for text in ["2", "again"] {
         assert_eq!(follower.answer(tag + 2, reply(text)).replies, []);

@@ -5,6 +5,7 @@ use super::*;
 use crate::node::tests::lone::*;
 use crate::node::{Event, Node, RequestId};
 use crate::replica::ENTRY_OVERHEAD;
+use crate::replica::run::run_of;
 
 /// Returns a follower that has forwarded `request` as its number 1, and the tag of that attempt.
 fn sent(request: Request) -> (Lone, Tag) {
@@ -140,6 +141,20 @@ fn last_write_before_a_snapshot_counts_as_covered_by_it() {
         [(1, Outcome::Undetermined)]
     );
     assert_eq!(follower.expire_after(HEARTBEAT).forwarded(), [write("b")]);
+}
+
+/// The caller of the refused call knows that it has not run.
+#[test]
+fn run_is_sent_again_only_if_none_of_its_calls_has_ended() {
+    let (mut follower, run) =
+        (Lone::follower(), |first| run_of(first, [([9, first, 1], "a"), ([9, first + 1, 1], "b")]));
+    let begun = follower.ask(1, run(1)).forwards[0].id;
+    follower.ask(2, run(3));
+    follower.answer(begun + 1, refused(Refused::TooLarge));
+    let replies = follower.call(|node| node.requests.undo_open_writes(&mut lend!(node))).replies;
+    assert_eq!(replies, [(1, refused(Refused::NoLeader))]);
+    let sent = follower.expire_after(HEARTBEAT).forwarded();
+    assert_eq!(sent.len(), 1, "{sent:?}");
 }
 
 #[test]
