@@ -252,7 +252,7 @@ fn busy_follower_keeps_up_with_its_leader() {
             world.hosts[follower].busy_until = world.now + 5 * MS;
             world.run_for(5 * MS);
         }
-        let [ahead, behind] = [leader, follower].map(|host| world.node(host).status().applied);
+        let [ahead, behind] = [leader, follower].map(|host| world.node(host).status().counters.applied);
         assert!(ahead > 1_900 && ahead - behind <= 100, "the follower has applied {behind} of {ahead}");
     });
 }
