@@ -501,6 +501,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("slow-trial-moves-the-leadership", Replica, "a long command runs at one leader after the other", "embedded"),
     bug("slow-commands-make-no-snapshot-due", Replica, "a small state takes minutes to load", "embedded"),
     bug("verdict-outlives-its-log", Raft, "a former leader cuts entries that its successor has committed", "leader completeness"),
+    bug("transfer-awaits-a-failing-disk", Raft, "a database's leader whose log hangs waits for ever to try a command, and never hands over", "embedded"),
     bug("slow-trial-is-abandoned", Raft, "a stop or a transfer leaves a slow command's panic to the successor", "embedded"),
     bug("transfer-overtakes-a-trial", Raft, "a planned change of the leader leaves a command's panic to the successor", "embedded"),
     bug("half-changed-state-is-kept", Replica, "a command that has panicked leaves its changes at the leader", "embedded"),

@@ -39,6 +39,8 @@ pub(super) struct Trials {
     has_just_failed: bool,
     /// Whether the embedder's state is unlikely to finish its trials soon.
     is_state_stuck: bool,
+    /// Whether the embedder runs only those entries that this node's own disk has.
+    waits_for_disk: bool,
     /// The last index that the embedder has run.
     pub(super) ran: LogIndex,
     /// An index that an earlier process of this node has run. The commit index on its disk may be older.
@@ -64,6 +66,11 @@ impl Raft {
     /// entries that are [on trial](Self::is_on_trial).
     pub(crate) fn hold_trials(&mut self) {
         self.trials.are_on = true;
+    }
+
+    /// Says that the embedder runs an entry only once this node's own disk has it, as a database does.
+    pub(crate) const fn try_only_stored_entries(&mut self) {
+        self.trials.waits_for_disk = true;
     }
 
     /// Ends the trials, because the embedder runs each command before it proposes it. A step must follow.
@@ -131,7 +138,11 @@ impl Raft {
 
     /// Returns whether the entry at `index` is on trial, and the embedder's state is going to get to it.
     pub(super) fn will_try(&self, index: LogIndex) -> bool {
-        !self.trials.is_state_stuck && self.is_on_trial(index)
+        let is_never_stored = self.trials.waits_for_disk
+            && index > self.writes.persisted()
+            && (self.is_full || self.disk_stall().is_some())
+            && !planted!("transfer-awaits-a-failing-disk");
+        !self.trials.is_state_stuck && !is_never_stored && self.is_on_trial(index)
     }
 
     /// Returns the last index that is committed, or that this node has found agreed as a leader.

@@ -124,6 +124,25 @@ fn leader_whose_database_is_held_by_an_inspection_hands_over() {
     assert!(completes_a_write(&mut world, (leader + 1) % 3));
 }
 
+/// A database runs only the entries that its own log has, so this leader can try no command.
+#[test]
+fn leader_of_a_database_hands_over_if_its_log_hangs_or_is_full() {
+    check(&["transfer-awaits-a-failing-disk"], || {
+        for is_full in [true, false] {
+            let mut world = World::empty(1);
+            world.add_cluster(3, Build::Database);
+            world.form();
+            let leader = world.leader();
+            if is_full {
+                world.hosts[leader].drive.log_is_full_until = FOR_EVER;
+            } else {
+                world.hosts[leader].drive.hangs_until = FOR_EVER;
+            }
+            assert!(completes_a_write(&mut world, (leader + 1) % 3));
+        }
+    });
+}
+
 fn delete_files(world: &mut World) {
     for host in &mut world.hosts {
         for (file, _) in host.drive.disk.list() {
