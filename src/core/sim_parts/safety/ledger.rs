@@ -50,8 +50,8 @@ pub struct Ledger {
     pub offsets: Vec<(LogIndex, i64)>,
     /// The highest index that the leader of each term has committed, in ascending order of term.
     by_term: Vec<(Term, LogIndex)>,
-    /// The last entry that each node has put on trial, if it led in its last step.
-    on_trial: BTreeMap<NodeId, LogId>,
+    /// The entries that each node has on trial, if it led in its last step. Those that it has inherited have earlier terms.
+    on_trial: BTreeMap<NodeId, Vec<LogId>>,
 }
 
 /// The checker's view of one node's log, as of the last inspection.
@@ -287,17 +287,18 @@ impl Ledger {
         is_new: bool,
         now: Micros,
     ) {
-        if let Some(last) = self.on_trial.remove(&node).filter(|it| is_new && status.applied <= it.index) {
+        let has_tried = |ids: &Vec<LogId>| is_new && ids.last().is_some_and(|it| status.applied <= it.index);
+        if let Some(ids) = self.on_trial.remove(&node).filter(has_tried) {
             for index in self.last_committed() + 1..=status.applied {
-                let entry = self.uncommitted.get(&(index, last.term)).cloned();
-                let (Some(entry), Some(chain)) = (entry, self.chain(LogId::new(last.term, index))) else {
-                    break;
-                };
+                let Some(&id) = ids.iter().find(|it| it.index == index) else { break };
+                let entry = self.uncommitted.get(&(index, id.term)).cloned();
+                let (Some(entry), Some(chain)) = (entry, self.chain(id)) else { break };
                 self.push_committed(&entry, chain, now);
             }
         }
         if raft.is_on_trial(raft.agreed()) {
-            self.on_trial.insert(node, LogId::new(status.term, raft.agreed()));
+            let first = status.first_index.max(status.commit + 1);
+            self.on_trial.insert(node, raft.entries(first, raft.agreed()).map(|it| it.id).collect());
         }
     }
 
