@@ -91,6 +91,7 @@ fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
         node: NodeId(node),
         fresh_disk: DiskId(1),
         segment_bytes: 64 << 10,
+        grows_slowly: false,
         max_record_bytes: 64 << 20,
         name: None,
         former_name: None,

@@ -160,6 +160,13 @@ pub enum CallError {
     OtherCluster(String),
     /// The query that a `Follower` follows has returned this error in place of a page.
     QueryFailed(String),
+    /// The call did not run: the hosts have no [group](crate::groups) with that name and kind. Holds the reason.
+    NoGroup(String),
+    /// The hosts have refused to create or to change a group, and nothing has changed. Holds the reason.
+    NotChanged(String),
+    /// The hosts have recorded a change of their groups, and go on with it. Repeat the call to wait for its end. Holds what is
+    /// missing.
+    Unfinished(String),
 }
 
 impl CallError {
@@ -181,6 +188,8 @@ impl CallError {
             | Self::Unreachable(_)
             | Self::OtherCluster(_)
             | Self::QueryFailed(_)
+            | Self::NoGroup(_)
+            | Self::NotChanged(_)
             | Self::Panicked(_) => false,
             Self::Session(
                 SessionError::TooMany
@@ -190,7 +199,10 @@ impl CallError {
                 | SessionError::KeysFull,
             ) => false,
             Self::Session(SessionError::Expired | SessionError::Stale | SessionError::ReplyDropped) => true,
-            Self::Undetermined | Self::UnreadableReply(_) | Self::UpgradeUnfinished(_) => true,
+            Self::Undetermined
+            | Self::UnreadableReply(_)
+            | Self::UpgradeUnfinished(_)
+            | Self::Unfinished(_) => true,
         }
     }
 
@@ -209,6 +221,7 @@ impl CallError {
             Self::TimedOut
             | Self::NotUpgraded { .. }
             | Self::UpgradeUnfinished(_)
+            | Self::Unfinished(_)
             | Self::NotMigrated(_)
             | Self::NotSaved(_)
             | Self::NotAligned(_)
@@ -222,6 +235,8 @@ impl CallError {
             | Self::NotFounded(_)
             | Self::Denied(_)
             | Self::OtherCluster(_)
+            | Self::NoGroup(_)
+            | Self::NotChanged(_)
             | Self::QueryFailed(_) => false,
         }
     }
@@ -251,7 +266,10 @@ impl fmt::Display for CallError {
                  nodes, let them run and catch up, then repeat the upgrade"
             ),
             Self::NotAligned(why) => write!(f, "{why}, then align the states again"),
-            Self::Denied(why) | Self::OtherCluster(why) | Self::NotSkipped(why) => write!(f, "not done: {why}"),
+            Self::Denied(why) | Self::OtherCluster(why) | Self::NotSkipped(why) | Self::NoGroup(why) | Self::NotChanged(why) => {
+                write!(f, "not done: {why}")
+            }
+            Self::Unfinished(why) => write!(f, "begun, but not finished: {why}; the hosts go on, so repeat the call to wait"),
             Self::Unreachable(why) => write!(f, "not done: no node can be reached: {why}"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {

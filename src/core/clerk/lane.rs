@@ -15,7 +15,6 @@
 //! Only calls that succeed are evidence of a rate. During a failover none does, so calls wait and are not refused.
 
 use alloc::collections::VecDeque;
-use alloc::vec;
 use alloc::vec::Vec;
 
 use super::Pending;
@@ -73,8 +72,9 @@ pub(super) struct Lane<T> {
     max_window: usize,
     pub(super) flying: usize,
     flying_bytes: usize,
-    /// Empty unless the lane starts slowly.
-    kinds: Vec<KindWindow>,
+    /// The windows of the kinds that have been sent, in the order of their indexes. A host of groups has thousands of lanes, so a
+    /// table of all kinds would be most of its memory.
+    kinds: Vec<(usize, KindWindow)>,
     succeeded_at: Option<Micros>,
     /// The latency of a call that waits behind no other, as far as it is known.
     pub(super) round_trip: Micros,
@@ -108,10 +108,7 @@ impl<T> Lane<T> {
             max_window,
             flying: 0,
             flying_bytes: 0,
-            kinds: vec![
-                KindWindow { flying: 0, most: TRIAL_WINDOW };
-                if starts_slowly { Kind::OF_CALLS } else { 0 }
-            ],
+            kinds: Vec::new(),
             succeeded_at: None,
             round_trip: Micros::MAX,
             last: (0, false),
@@ -141,8 +138,9 @@ impl<T> Lane<T> {
     }
 
     pub(super) fn may_send(&self, kind: Option<Kind>) -> bool {
-        let own =
-            kind.map(|kind| self.kinds[kind.index()]).filter(|_| !planted!("new-kind-gets-the-whole-window"));
+        let own = kind
+            .and_then(|kind| Some(self.kinds[self.place_of(kind).ok()?].1))
+            .filter(|_| !planted!("new-kind-gets-the-whole-window"));
         self.flying < self.window
             && self.flying_bytes < WINDOW_BYTES
             && own.is_none_or(|it| it.flying < it.most)
@@ -163,19 +161,33 @@ impl<T> Lane<T> {
     pub(super) fn depart(&mut self, now: Micros, kind: Option<Kind>, len: usize) -> Departure {
         self.flying += 1;
         self.flying_bytes += len;
-        kind.into_iter().for_each(|kind| self.kinds[kind.index()].flying += 1);
-        Departure {
-            at: now,
-            among: self.flying,
-            alike: kind.map(|kind| (kind, self.kinds[kind.index()].flying)),
-        }
+        let alike = kind.map(|kind| {
+            let own = self.window_of(kind);
+            own.flying += 1;
+            (kind, own.flying)
+        });
+        Departure { at: now, among: self.flying, alike }
+    }
+
+    #[inline]
+    fn place_of(&self, kind: Kind) -> Result<usize, usize> {
+        self.kinds.binary_search_by_key(&kind.index(), |it| it.0)
+    }
+
+    #[inline]
+    fn window_of(&mut self, kind: Kind) -> &mut KindWindow {
+        let place = self.place_of(kind).unwrap_or_else(|place| {
+            self.kinds.insert(place, (kind.index(), KindWindow { flying: 0, most: TRIAL_WINDOW }));
+            place
+        });
+        &mut self.kinds[place].1
     }
 
     /// Takes a call of `len` bytes out of the windows, whatever its result.
     pub(super) fn arrive(&mut self, departure: Departure, len: usize) {
         self.flying -= 1;
         self.flying_bytes -= len;
-        departure.alike.into_iter().for_each(|(kind, _)| self.kinds[kind.index()].flying -= 1);
+        departure.alike.into_iter().for_each(|(kind, _)| self.window_of(kind).flying -= 1);
     }
 
     /// Adapts the window to a call that has succeeded.
@@ -204,7 +216,7 @@ impl<T> Lane<T> {
             self.window = aim.max(kept).min(if is_idle { self.first_window } else { self.max_window });
         }
         if let Some((kind, alike)) = alike {
-            let (own, time) = (&mut self.kinds[kind.index()], busy.max(tolerable));
+            let (own, time) = (self.window_of(kind), busy.max(tolerable));
             let fitting = u32::try_from(u64::from(alike).saturating_mul(time) / latency).unwrap_or(u32::MAX);
             own.most = fitting.max(if latency <= time { own.most } else { 1 });
         }

@@ -49,6 +49,8 @@ pub fn switches(options: &Options) -> [(&'static str, bool); 13] {
         prefers_snapshots,
         advice,
         cluster_version: _,
+        // `tests/groups` simulates the members of hosts.
+        hosted: _,
     } = *options;
     [
         ("thrifty", is_thrifty),
@@ -73,6 +75,7 @@ pub fn draw(rng: &mut Rng) -> Options {
     let mut is_on = || rng.chance(1, 2);
     Options {
         cluster_version: crate::raft::CLUSTER_VERSION,
+        hosted: None,
         is_thrifty: is_on(),
         gathering: if is_on() { 3_000 } else { 0 },
         replies_in_chunks: is_on(),

@@ -170,6 +170,7 @@ impl Config {
             node: self.raft.id,
             fresh_disk: self.fresh_disk,
             segment_bytes: self.segment_bytes,
+            grows_slowly: false,
             max_record_bytes: batch + self.raft.max_entry_bytes + PACKED_HEADER,
             name: Some(StoredName::of(&self.name)),
             former_name: self.renamed_from.as_deref().map(StoredName::of),

@@ -149,6 +149,10 @@ impl Situation {
         Version::new(self.options.cluster_version, self.feature_level)
     }
 
+    pub(super) fn storage(&self) -> crate::storage::identity::Settings {
+        crate::storage::identity::Settings { grows_slowly: self.options.is_hosted(), ..self.config.storage() }
+    }
+
     pub(super) const fn defers_heavy_work(&self) -> bool {
         self.options.heavy_work.is_some()
     }

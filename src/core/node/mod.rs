@@ -71,6 +71,7 @@
 //! | `wiring/` | takes an event through the rooms that it concerns |
 //! | `step.rs` | dispatches every event, and every action of the replica |
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
+//! | `cadence.rs` | puts the housekeeping off in a member of an idle group |
 //! | `lifecycle/` | the start, upgrades and the shutdown |
 //! | `belonging/` | which cluster the node belongs to: founding, joining, moving and replacing a lost disk |
 //! | `network/` | connections to peers, and the table of members |
@@ -92,6 +93,7 @@ mod context;
 
 mod action;
 mod belonging;
+mod cadence;
 #[cfg(feature = "sim")]
 pub(crate) mod census;
 mod config;

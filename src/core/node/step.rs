@@ -358,6 +358,8 @@ impl<S: StateMachine> Node<S> {
             replica::Action::ClockCorrected(correction) => {
                 if let Some(trouble) =
                     correction.describe(self.situation.options.advice == super::options::Advice::Commands)
+                    // The directory of a host reports its clock once for all members.
+                    && !self.options().is_hosted()
                 {
                     self.out.warn(trouble);
                 }

@@ -3,6 +3,7 @@
 
 use alloc::format;
 
+use super::cadence::{Cadence, Sight};
 use super::{Action, Node, Phase};
 use crate::raft::NodeId;
 use crate::replica::{Replica, StateMachine};
@@ -19,6 +20,7 @@ pub(super) struct Timers {
     pub(super) replica_at: Option<Micros>,
 
     housekeeping_at: Option<Micros>,
+    pub(super) cadence: Cadence,
 
     /// The time in the last `Action::WakeAt` that was emitted. `None` once the wake-up has fired.
     asked: Option<Micros>,
@@ -30,10 +32,10 @@ impl Timers {
         self.housekeeping_at = Some(now.saturating_add(HOUSEKEEPING));
     }
 
-    /// Returns whether the periodic housekeeping is due. If it is, also schedules the next round.
+    /// Returns whether the periodic housekeeping is due, with this `delay`. If it is, also schedules the next round.
     #[inline]
-    fn take_housekeeping(&mut self, now: Micros) -> bool {
-        let is_due = self.housekeeping_at.is_some_and(|at| at <= now);
+    fn take_housekeeping(&mut self, now: Micros, delay: Micros) -> bool {
+        let is_due = self.housekeeping_at.is_some_and(|at| at.saturating_add(delay) <= now);
         if is_due {
             self.housekeep_from(now);
         }
@@ -48,13 +50,33 @@ impl Timers {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Returns the time by which the work of each second is put off. That is 0 except in a member of a group.
+    #[inline]
+    pub(super) fn round_delay(&self) -> Micros {
+        self.timers.cadence.delay(|| self.sight())
+    }
+
+    #[inline(never)]
+    pub(super) fn sight(&self) -> Option<Sight> {
+        let (replica, leader) =
+            (self.replica()?, self.situation.leader.filter(|_| !self.shutdown.is_asked())?);
+        Some(Sight {
+            company: (self.situation.term, leader, self.network.links.open().count()),
+            position: (replica.raft().last_id().index, replica.applied().index),
+        })
+    }
+
     /// Logs and counts a process stall if this step comes at least an election timeout later than the requested
     /// wake-up. Such a stall can cause an election, and the log line tells the operator why.
     #[inline]
     pub(super) fn note_stall(&mut self, now: Micros) {
         let late =
             self.timers.asked.map_or(0, |asked| now.saturating_sub(asked.max(self.situation.now.mono)));
-        if late >= self.situation.config.raft.election_timeout && self.situation.phase == Phase::Running {
+        // A host of groups reports a stall once for all its members.
+        if late >= self.situation.config.raft.election_timeout
+            && self.situation.phase == Phase::Running
+            && !self.options().is_hosted()
+        {
             self.out.counters.stalls += 1;
             self.watch.note_stall(late);
             self.out.warn(format!(
@@ -82,7 +104,11 @@ impl<S: StateMachine> Node<S> {
         self.listeners.check_freshness(&mut lend!(self));
         self.expire_requests();
         self.requests.unblock_silent_peers(&mut lend!(self));
-        if self.timers.take_housekeeping(now) {
+        if self.timers.take_housekeeping(now, self.round_delay()) {
+            if self.options().is_hosted() {
+                let sight = self.sight().filter(|_| self.why_not_ready().is_none());
+                self.timers.cadence.count_round(sight);
+            }
             if self.belonging.founding().is_complete { self.housekeep() } else { self.housekeep_silence() }
         }
         self.files.wake_scrub(&mut lend!(self));
@@ -109,7 +135,9 @@ impl<S: StateMachine> Node<S> {
             self.promises.record_match(peer, lend!(self).scene());
         }
         self.promises.publish_promises(&mut lend!(self));
-        self.out.log_connections(&self.network.links, self.situation.now.mono);
+        if !self.options().is_hosted() {
+            self.out.log_connections(&self.network.links, self.situation.now.mono);
+        }
         self.out.warn_of_idle_ticks(self.replica().map_or(0, Replica::ticks_in_vain));
         for link in self.network.lingering_guests(self.situation.leader) {
             self.close_link(link);
@@ -140,7 +168,7 @@ impl<S: StateMachine> Node<S> {
         let times = [
             self.network.links.wake_at(),
             replica,
-            self.timers.housekeeping_at,
+            self.timers.housekeeping_at.map(|at| at.saturating_add(self.round_delay())),
             self.listeners.wake_at(self.situation.now.mono),
             self.files.next_slice_at(),
             self.belonging.due_at().map(|at| at.max(self.situation.now.mono)),

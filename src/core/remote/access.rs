@@ -128,7 +128,7 @@ pub fn trim_token(token: &str) -> &str {
 }
 
 /// Compares in a time that does not depend on where the two differ. Both may come from a file.
-fn is_secret(token: &str, secret: &str) -> bool {
+pub(crate) fn is_secret(token: &str, secret: &str) -> bool {
     let (token, secret) = (trim_token(token), trim_token(secret));
     !secret.is_empty() && bool::from(token.as_bytes().ct_eq(secret.as_bytes()))
 }

@@ -19,7 +19,7 @@ use crate::node::Status;
 use crate::node::embedded::Health;
 use crate::raft::{LogIndex, NodeId, Role, Term};
 use crate::replica::{Outcome, Refused};
-use crate::typed;
+use crate::{ByteString, typed};
 
 /// An administrator's request. Unless a variant says otherwise, its reply is the CBOR of a `bool`, which is `false` if the
 /// cluster was already as the order asks.
@@ -68,6 +68,50 @@ pub enum Order {
         text: String,
         /// Whether they run as a command. Otherwise they are a linearizable query.
         writes: bool,
+    },
+    /// An order that only a [host of groups](crate::groups) takes.
+    Host(HostOrder),
+}
+
+/// An administrator's request that concerns the groups of a host. Unless a variant says otherwise, its reply is `true`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum HostOrder {
+    /// Reply with the CBOR of an [`Overview`](crate::groups::Overview).
+    Overview,
+    /// Create a group or a set, unless it exists.
+    Create {
+        /// The name of the group or the set.
+        name: String,
+        /// The name of the kind.
+        kind: String,
+        /// The number of groups, for a set.
+        len: Option<u32>,
+    },
+    /// Delete the group or the set with this name.
+    Delete(String),
+    /// Move all members away from this host.
+    Drain(NodeId),
+    /// Let this host have members again.
+    Undrain(NodeId),
+    /// Store the next bytes of a backup.
+    Upload {
+        /// A random number that names the backup.
+        id: u64,
+        /// The number of bytes that have come before.
+        offset: u64,
+        /// The bytes.
+        bytes: ByteString,
+    },
+    /// Replace or create a group with a backup.
+    Restore {
+        /// The number with which the backup was uploaded.
+        id: u64,
+        /// The name of the group.
+        name: String,
+        /// The name of its kind.
+        kind: String,
     },
 }
 

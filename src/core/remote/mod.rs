@@ -43,13 +43,13 @@ mod endpoint;
 #[cfg(feature = "testing")]
 pub(crate) mod fuzz;
 pub(crate) mod known_doors;
-mod pipe;
+pub(crate) mod pipe;
 #[cfg(test)]
 mod tests;
-mod wire;
+pub(crate) mod wire;
 
 pub use self::access::Access;
-pub use self::admin::{MemberReport, Order, OrderError, Report};
+pub use self::admin::{HostOrder, MemberReport, Order, OrderError, Report};
 pub use self::client::{Client, Config};
 pub use self::door::Door;
 pub use self::endpoint::{Action, Endpoint};

@@ -10,7 +10,7 @@ use super::wire::{MAX_GREETING, Message};
 use crate::codec::frame::{self, Decoder, FRAME_HEADER};
 
 /// The bytes that are allocated for input at a time.
-pub(super) const CHUNK: usize = 16 << 10;
+pub(crate) const CHUNK: usize = 16 << 10;
 
 /// The least space for one read, in bytes.
 const READ_SPACE: usize = 4 << 10;
@@ -19,8 +19,8 @@ const READ_SPACE: usize = 4 << 10;
 /// of the write, and does not keep alive the large buffer of which it may be a part.
 const LONG: usize = 64 << 10;
 
-pub(super) struct Pipe {
-    pub(super) decoder: Decoder,
+pub(crate) struct Pipe {
+    pub(crate) decoder: Decoder,
     /// The frames since the last flush.
     open: Vec<u8>,
     output: VecDeque<Bytes>,
@@ -31,17 +31,20 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    pub(super) fn new() -> Self {
-        let decoder = Decoder::with_chunk(MAX_GREETING, CHUNK);
+    pub(crate) fn new() -> Self {
+        Self::with(Decoder::with_chunk(MAX_GREETING, CHUNK))
+    }
+
+    pub(crate) const fn with(decoder: Decoder) -> Self {
         Self { decoder, open: Vec::new(), output: VecDeque::new(), held: 0, begun: 0 }
     }
 
-    pub(super) fn space(&mut self) -> &mut [u8] {
+    pub(crate) fn space(&mut self) -> &mut [u8] {
         self.decoder.space(READ_SPACE)
     }
 
     /// Appends a frame, and returns its length.
-    pub(super) fn send(&mut self, message: impl Message) -> usize {
+    pub(crate) fn send(&mut self, message: impl Message) -> usize {
         let start = self.open.len();
         self.open.extend([0; FRAME_HEADER]);
         let mut rest = message.encode(&mut self.open);
@@ -61,7 +64,7 @@ impl Pipe {
     }
 
     /// Makes all frames part of the output, and returns whether there is any output.
-    pub(super) fn flush(&mut self) -> bool {
+    pub(crate) fn flush(&mut self) -> bool {
         if !self.open.is_empty() {
             self.output.push_back(mem::take(&mut self.open).into_boxed_slice().into());
         }
@@ -69,16 +72,16 @@ impl Pipe {
     }
 
     /// Returns the memory of the frames that are not written yet, in bytes.
-    pub(super) const fn held(&self) -> usize {
+    pub(crate) const fn held(&self) -> usize {
         self.held
     }
 
-    pub(super) fn output(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn output(&self) -> impl Iterator<Item = &Bytes> {
         self.output.iter()
     }
 
     /// Drops the first `len` bytes of the output, or all if there are fewer. Returns the bytes of memory that this frees.
-    pub(super) fn written(&mut self, mut len: usize) -> usize {
+    pub(crate) fn written(&mut self, mut len: usize) -> usize {
         let mut freed = 0;
         while let Some(first) = self.output.front_mut() {
             if first.len() > len {

@@ -14,61 +14,61 @@ use crate::replica::{Outcome, SessionId};
 use crate::time::Micros;
 
 /// The highest version of the protocol that this build speaks. It also speaks all lower ones.
-pub(super) const VERSION: u16 = 2;
+pub(crate) const VERSION: u16 = 2;
 
 /// The first version in which a door sends [`Notice::Doors`].
-pub(super) const HAS_DOORS: u16 = 2;
+pub(crate) const HAS_DOORS: u16 = 2;
 
 /// The most members in a [`DoorList`], and the most addresses of each.
-pub(super) const MAX_LISTED: usize = 32;
+pub(crate) const MAX_LISTED: usize = 32;
 const MAX_ADDRESSES: usize = 2;
 
 const MAGIC: &[u8; 7] = b"quorate";
 
 /// The longest token, in bytes.
-pub(super) const MAX_TOKEN: usize = 8 << 10;
+pub(crate) const MAX_TOKEN: usize = 8 << 10;
 
 /// The longest first frame of either side, in bytes.
-pub(super) const MAX_GREETING: usize = 12 << 10;
+pub(crate) const MAX_GREETING: usize = 12 << 10;
 
 /// The most bytes of a message apart from its command, its query or its reply.
-pub(super) const MAX_HEAD: usize = 64;
+pub(crate) const MAX_HEAD: usize = 64;
 
 /// The longest reply, in bytes.
-pub(super) const MAX_REPLY: usize = 1 << 30;
+pub(crate) const MAX_REPLY: usize = 1 << 30;
 
 /// The most characters that are shown of the other side's text.
 const MAX_TEXT: usize = 1000;
 
 /// What to tell a user whose greeting gets no answer of a door.
-pub(super) const NO_DOOR: &str =
+pub(crate) const NO_DOOR: &str =
     "it does not speak the protocol for clients; is this the port that the node serves to them?";
 
 /// A message that can be sent.
-pub(super) trait Message {
+pub(crate) trait Message {
     /// Appends the fixed fields to `head`, and returns the bytes that follow them.
     fn encode(self, head: &mut Vec<u8>) -> Bytes;
 }
 
 /// The first message of a client. It has no `Debug`, because of the token.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Greeting {
-    pub(super) version: u16,
-    pub(super) cluster: String,
-    pub(super) token: String,
+pub(crate) struct Greeting {
+    pub(crate) version: u16,
+    pub(crate) cluster: String,
+    pub(crate) token: String,
     /// Whether the connection is for [orders](super::Order).
-    pub(super) is_admin: bool,
+    pub(crate) is_admin: bool,
 }
 
 /// Each later message of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Question {
-    pub(super) id: u64,
-    pub(super) ask: Ask,
+pub(crate) struct Question {
+    pub(crate) id: u64,
+    pub(crate) ask: Ask,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(crate) enum Ask {
     Open {
         nonce: Bytes,
     },
@@ -96,7 +96,7 @@ pub(super) enum Ask {
 
 /// A message of a door.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Notice {
+pub(crate) enum Notice {
     Welcome {
         version: u16,
         cluster: u128,
@@ -112,12 +112,12 @@ pub(super) enum Notice {
 
 /// The doors of all members that correspond to the door that sends this list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct DoorList {
-    pub(super) has_tls: bool,
+pub(crate) struct DoorList {
+    pub(crate) has_tls: bool,
     /// The port at which the sender listens.
-    pub(super) port: u16,
+    pub(crate) port: u16,
     /// A member has no address if the sender knows no such door of it.
-    pub(super) members: Vec<(NodeId, Vec<String>)>,
+    pub(crate) members: Vec<(NodeId, Vec<String>)>,
 }
 
 impl DoorList {
@@ -150,7 +150,7 @@ impl DoorList {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     /// What the node has said. An empty reply to a watch means that nothing has changed.
     Outcome(Outcome),
     /// The request has not run, and asking again would not help.
@@ -163,16 +163,18 @@ pub(super) enum Answer {
 
 /// Why a door ends a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reason {
+pub(crate) enum Reason {
     /// The door cannot serve at present. A client takes an unknown reason for this one.
     Unavailable = 0,
     Malformed = 1,
     OtherCluster = 2,
     Denied = 3,
+    /// The door belongs to a host, which has no such group.
+    NoGroup = 4,
 }
 
 /// Returns the other side's text in a form that cannot end a line of a log.
-fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     let line = String::from_utf8_lossy(bytes);
     line.chars().take(MAX_TEXT).map(|it| if it.is_control() { '?' } else { it }).collect()
 }
@@ -203,7 +205,7 @@ impl Message for Greeting {
 
 impl Greeting {
     /// Ignores the bytes after the last field, which a later version may add.
-    pub(super) fn decode(mut from: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut from: Bytes) -> Option<Self> {
         from.strip_prefix(&[0])?.strip_prefix(MAGIC)?;
         from.advance(1 + MAGIC.len());
         let version = from.try_get_u16_le().ok().filter(|it| *it > 0)?;
@@ -250,7 +252,7 @@ impl Message for Question {
 }
 
 impl Question {
-    pub(super) fn decode(mut from: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut from: Bytes) -> Option<Self> {
         let kind = from.try_get_u8().ok()?;
         let mut number = || from.try_get_u64_le().ok();
         let id = number()?;
@@ -303,7 +305,7 @@ impl Message for Notice {
 }
 
 impl Notice {
-    pub(super) fn decode(mut from: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut from: Bytes) -> Option<Self> {
         Some(match from.try_get_u8().ok()? {
             0 => {
                 let mut from = from.strip_prefix(MAGIC)?;
@@ -315,7 +317,7 @@ impl Notice {
             }
             1 => {
                 let code = from.try_get_u8().ok()?;
-                let known = [Reason::Malformed, Reason::OtherCluster, Reason::Denied];
+                let known = [Reason::Malformed, Reason::OtherCluster, Reason::Denied, Reason::NoGroup];
                 let reason = known.into_iter().find(|it| *it as u8 == code);
                 Self::Farewell(reason.unwrap_or(Reason::Unavailable), text(&from))
             }

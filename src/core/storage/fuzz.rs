@@ -18,6 +18,7 @@ const SETTINGS: Settings = Settings {
     node: NodeId(1),
     fresh_disk: DiskId(7),
     segment_bytes: 4096,
+    grows_slowly: false,
     max_record_bytes: 1 << 16,
     name: None,
     former_name: None,

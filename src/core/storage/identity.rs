@@ -45,6 +45,8 @@ pub struct Settings {
     /// The size of a log segment in bytes, at least 4 KiB. 16 MiB is a good value. The first three segments of a new
     /// log have at most 2 MiB each.
     pub segment_bytes: u64,
+    /// Whether the segments begin with 64 KiB instead, and double in size as the log grows. That suits a host of many logs.
+    pub grows_slowly: bool,
     /// The maximum size of the encoded entries in one log record, in bytes.
     /// `LogWriter::has_room` returns `false` for anything larger.
     pub max_record_bytes: usize,
@@ -80,12 +82,15 @@ impl Settings {
 
     /// Returns the size of the segments with which a new log begins. A node that never writes much keeps them.
     pub(super) fn first_segment_len(&self) -> u64 {
-        self.segment_len().min(2 << 20)
+        self.segment_len().min(if self.grows_slowly { 64 << 10 } else { 2 << 20 })
     }
 
     /// Returns whether a spare file of `len` bytes can become a segment.
     pub(super) fn suits_a_segment(&self, len: u64) -> bool {
-        len == self.segment_len() || len == self.first_segment_len()
+        let (first, full) = (self.first_segment_len(), self.segment_len());
+        len == full
+            || len == first
+            || (self.grows_slowly && len.is_power_of_two() && (first..full).contains(&len))
     }
 }
 

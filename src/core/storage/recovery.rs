@@ -105,6 +105,7 @@ impl Recovery {
             node: NodeId(0),
             fresh_disk: DiskId(0),
             segment_bytes: 0,
+            grows_slowly: false,
             max_record_bytes: 0,
             name: None,
             former_name: None,

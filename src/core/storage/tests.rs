@@ -17,6 +17,7 @@ pub(super) fn settings() -> Settings {
         node: NodeId(1),
         fresh_disk: DiskId(77),
         segment_bytes: 4096,
+        grows_slowly: false,
         max_record_bytes: 1 << 20,
         name: None,
         former_name: None,

@@ -68,6 +68,7 @@ pub struct LogWriter {
     life: u64,
     segment_len: u64,
     first_segment_len: u64,
+    grows_slowly: bool,
     max_record_bytes: usize,
     next_batch: BatchId,
     /// The sequence number of the last record that has been planned, whether or not it is durable yet.
@@ -114,6 +115,7 @@ impl LogWriter {
             life,
             segment_len: settings.segment_len(),
             first_segment_len: settings.first_segment_len(),
+            grows_slowly: settings.grows_slowly,
             max_record_bytes: settings.max_record_bytes,
             next_batch: 1,
             sequence: end.sequence,

@@ -55,6 +55,7 @@ fn open(disk: &mut Disk) -> Option<(u64, u64, Option<NodeId>)> {
         node: NodeId(1),
         fresh_disk: DiskId(1),
         segment_bytes: 64 << 10,
+        grows_slowly: false,
         max_record_bytes: 32 << 10,
         name: None,
         former_name: None,

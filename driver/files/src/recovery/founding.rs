@@ -90,6 +90,7 @@ pub(super) fn refound(
         node,
         fresh_disk,
         segment_bytes: SEGMENT_BYTES,
+        grows_slowly: false,
         max_record_bytes: 0,
         name: None,
         former_name: None,

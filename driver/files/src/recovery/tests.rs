@@ -37,6 +37,7 @@ fn old_with(change: impl FnOnce(&mut Recovered)) -> (TempDir, PathBuf) {
         node: NodeId(1),
         fresh_disk: DiskId(7),
         segment_bytes: 1 << 16,
+        grows_slowly: false,
         max_record_bytes: 0,
         name: None,
         former_name: None,

@@ -74,7 +74,7 @@ fn window_of_a_kind_shrinks_only_after_a_slow_call() {
     for (latency, most) in [(100_000, 10), (1_000_000, TRIAL_WINDOW), (1_000_001, 1)] {
         let mut lane = lane();
         lane.adapt(latency, Departure { alike: Some((kind, 1)), ..among(2) });
-        assert_eq!(lane.kinds[kind.index()].most, most);
+        assert_eq!(lane.window_of(kind).most, most);
     }
 }
 

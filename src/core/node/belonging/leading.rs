@@ -177,7 +177,11 @@ impl Belonging {
     }
 
     fn check_step<S: StateMachine>(&self, change: &Change, cx: &mut Talks<'_, S>) -> Result<(), Refused> {
-        cx.replica().ok_or(Refused::NoLeader)?.raft().check_change(change).map_err(Refused::Change)?;
+        let raft = cx.replica().ok_or(Refused::NoLeader)?.raft();
+        // A sleeping leader does not know which peers answer. The change itself wakes it, and is checked after their replies.
+        if !raft.is_asleep() {
+            raft.check_change(change).map_err(Refused::Change)?;
+        }
         if cx.is_disk_full { Err(Refused::DiskFull) } else { Ok(()) }
     }
 
@@ -342,6 +346,8 @@ impl Belonging {
             .decide(|it| (it.bars_before(change), it.seats_before(change)), cx.scene())
             .ok_or(Refused::NoLeader)?;
         let is_settled = self.is_settled_leader(cx.scene());
+        // The directory of groups decides which hosts have members, and may choose the same host again.
+        bars.take_if(|_| cx.node.options.is_hosted());
         if bars.is_some() {
             match self.check_step(&Change { force: false, ..change.clone() }, cx) {
                 // The bar could not be committed either.

@@ -37,6 +37,8 @@ pub(super) struct Dials {
     attempts: Vec<Attempt>,
     /// When a failed connection to each peer was last logged. `None` stands for incoming connections.
     warned: BTreeMap<Option<NodeId>, Micros>,
+    /// Whether the node is a member of a group, whose host reports a lost connection once for all members.
+    is_hosted: bool,
 }
 
 #[derive(Debug)]
@@ -50,6 +52,10 @@ struct Attempt {
 }
 
 impl Dials {
+    pub(super) fn new(is_hosted: bool) -> Self {
+        Self { is_hosted, ..Self::default() }
+    }
+
     pub(super) fn begin(&mut self, peer: NodeId, address: String) {
         self.awaited.insert(peer, (address, None));
     }
@@ -83,7 +89,7 @@ impl Dials {
         why: &str,
     ) -> Option<Action<S, T>> {
         self.warned.retain(|_, at| now < at.saturating_add(WARNING_INTERVAL));
-        if self.warned.contains_key(&peer) || self.warned.len() > MAX_MEMBERS {
+        if self.is_hosted || self.warned.contains_key(&peer) || self.warned.len() > MAX_MEMBERS {
             return None;
         }
         self.warned.insert(peer, now);

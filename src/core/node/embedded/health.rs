@@ -236,10 +236,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
     }
 
-    fn why_not_ready(&self) -> Option<String> {
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
         // Every node must work off a long migration. Its readers are served from the last commit meanwhile.
         let until = self.node.replica().and_then(|it| it.applying_since()).unwrap_or(self.now.mono);
-        let is_stale = |at: u64| until.saturating_sub(at) > self.call_timeout.saturating_add(INTERVAL);
+        // A member of a group sends no regular barriers, because those would keep the group awake.
+        let is_stale = |at: u64| {
+            !self.node.options().is_hosted()
+                && until.saturating_sub(at) > self.call_timeout.saturating_add(INTERVAL)
+        };
         match self.stage {
             Stage::Serving => {
                 self.node.why_not_ready().or_else(|| self.migrating.obstacle().map(String::from)).or_else(
@@ -258,7 +262,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     #[inline]
     pub(super) fn wake_for_pulse(&self) -> Option<Micros> {
-        (self.node.is_running() && !self.is_lockstep()).then_some(self.pulse.next_at)
+        let delay = if self.pulse.next_at == 0 { 0 } else { self.node.round_delay() };
+        (self.node.is_running() && !self.is_lockstep()).then_some(self.pulse.next_at.saturating_add(delay))
     }
 
     /// Lets the node send its health report.
@@ -295,6 +300,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
         ]
     }
 
+    pub(crate) fn data_bytes(&self) -> u64 {
+        let bytes = self.node.replica().map_or(0, |it| it.usage().bytes.unwrap_or(it.raft().snapshot_len()));
+        self.node.files.database_condition().and_then(|it| it.bytes).unwrap_or(bytes)
+    }
+
     /// Returns the node's metrics in the text format of Prometheus, under the names that the server uses. Pass the
     /// result of [`health`](Self::health).
     pub fn metrics(&self, health: &Health) -> String {
@@ -311,12 +321,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
         page.node(&node.status(), &vitals, node.files.looks_full(node.scene()));
         page.refusals(self.refusals().map(|(reason, holds)| (reason, holds.into())));
         let condition = node.files.database_condition();
-        let bytes = node.replica().map_or(0, |it| it.usage().bytes.unwrap_or(it.raft().snapshot_len()));
-        let bytes = condition.and_then(|it| it.bytes).unwrap_or(bytes);
         page.one(
             "quorate_data_bytes",
             "The size of the state or the database, or of its last snapshot.",
-            bytes,
+            self.data_bytes(),
         );
         if let Some((count, version)) = condition.and_then(|it| it.migration.as_ref()) {
             let help = "The number of migrations that have run. The label is their highest version.";

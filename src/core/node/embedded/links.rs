@@ -28,6 +28,9 @@ const INPUT_PER_STEP: usize = 1 << 20;
 /// The least space for one read, in bytes.
 const READ_SPACE: usize = 4096;
 
+/// The bytes that a member of a group allocates for the input of a link at a time. Its host has a thousand such links.
+const HOSTED_CHUNK: usize = 2048;
+
 /// The time for the transport's handshake of an incoming connection. The node limits its own handshake, which follows.
 const HANDSHAKE_TIMEOUT: Micros = 3_000_000;
 
@@ -70,14 +73,22 @@ pub(super) struct Links {
     all: BTreeMap<LinkId, Link>,
     last_id: LinkId,
     max_frame: usize,
+    is_hosted: bool,
     pub(super) is_listening: bool,
     /// Whether a link has brought all that one step allows, so that its socket may have more.
     has_input_left: bool,
 }
 
 impl Links {
-    pub(super) const fn new(max_frame: usize) -> Self {
-        Self { all: BTreeMap::new(), last_id: 0, max_frame, is_listening: false, has_input_left: false }
+    pub(super) const fn new(max_frame: usize, is_hosted: bool) -> Self {
+        Self {
+            all: BTreeMap::new(),
+            last_id: 0,
+            max_frame,
+            is_hosted,
+            is_listening: false,
+            has_input_left: false,
+        }
     }
 
     pub(super) const fn next_id(&mut self) -> LinkId {
@@ -86,7 +97,11 @@ impl Links {
     }
 
     fn insert(&mut self, id: LinkId, stage: Stage) {
-        let decoder = Decoder::new(self.max_frame);
+        let decoder = if self.is_hosted {
+            Decoder::with_chunk(self.max_frame, HOSTED_CHUNK)
+        } else {
+            Decoder::new(self.max_frame)
+        };
         let needs_proof = self.all.get(&id).is_some_and(|it| it.needs_proof);
         self.all.insert(
             id,

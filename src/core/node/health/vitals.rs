@@ -169,13 +169,15 @@ impl Watch {
         reports.vitals.retain(|id, _| *id == own || open.contains_key(id));
         pings.retain(|id, _| open.contains_key(id));
         reports.is_only_in_memory = is_only_in_memory;
-        reports.heard_at.retain(|id, _| pings.contains_key(id) && self.stall == 0);
+        // The links of a group's member end when a host falls silent, so a connected peer counts as heard, and needs no ping.
+        let is_hosted = cx.node.options.is_hosted();
+        reports.heard_at.retain(|id, _| pings.contains_key(id) && self.stall == 0 && !is_hosted);
 
         let mut due = Vec::new();
         for (id, link) in open {
             reports.heard_at.entry(id).or_insert(now);
             let it = pings.entry(id).or_insert(Pings { sent_at: None, times: [0; 2] });
-            if it.sent_at.is_none_or(|at| now.saturating_sub(at) >= PING_AGAIN) {
+            if !is_hosted && it.sent_at.is_none_or(|at| now.saturating_sub(at) >= PING_AGAIN) {
                 it.sent_at = Some(now);
                 due.push(link);
             }

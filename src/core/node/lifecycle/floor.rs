@@ -155,7 +155,8 @@ impl Floor {
             return;
         }
         let met = replica.raft().configuration().members.keys().filter_map(|id| links.incarnation(*id));
-        let common = met.fold(node.can_do(), |common, it| common.common(it.announcement.can_do));
+        let newest = node.options.hosted.map_or(node.can_do(), |first| node.can_do().common(first));
+        let common = met.fold(newest, |common, it| common.common(it.announcement.can_do));
         let target = self.target(applied, common);
         if !self.is_new && !has_skipped(replica.applied().index) && proposes_at == 0 {
             out.warn(format!(

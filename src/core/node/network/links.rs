@@ -127,6 +127,8 @@ struct Peer {
     stamped_term: Option<Term>,
     dial: Dial,
     backoff: Micros,
+    /// Whether the peer's host is silent, so that this member of a group need not dial.
+    is_suspended: bool,
     /// Whether the peer is a guest: connected, but not in this node's configuration, which may be outdated.
     is_guest: bool,
     is_contact: bool,
@@ -147,6 +149,7 @@ impl Peer {
             stamped_term: None,
             dial,
             backoff: BACKOFF_MIN,
+            is_suspended: false,
             is_guest,
             is_contact: false,
             is_lingering: false,
@@ -315,6 +318,7 @@ impl Links {
         let entry = self.peers.get_mut(&peer)?;
         self.links.insert(link, Stage::Open(peer));
         entry.backoff = BACKOFF_MIN;
+        entry.is_suspended = false;
         entry.dial = Dial::Idle;
         entry.next_address = None;
         entry.stamped_term = None;

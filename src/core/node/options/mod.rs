@@ -13,13 +13,14 @@ use super::Config;
 #[cfg(doc)]
 use super::Node;
 use crate::address::names_loopback;
+use crate::raft::Version;
 use crate::time::Micros;
 
 const DAY: Micros = 24 * 3_600_000_000;
 
 /// The time for which a leader gathers writes. A slow local disk must not delay writes for longer, because the
 /// followers' disks may be faster.
-const GATHERING: Micros = 1_000;
+pub(super) const GATHERING: Micros = 1_000;
 
 /// The time that a restart takes for each entry, about a microsecond, as the number of bytes of short entries that take
 /// equally long.
@@ -69,6 +70,8 @@ pub struct Options {
     pub(super) max_tracked_keys: usize,
     pub(super) prefers_snapshots: bool,
     pub(super) advice: Advice,
+    /// For a member of a [group](crate::groups), the highest version with which that group may begin.
+    pub(super) hosted: Option<Version>,
 }
 
 /// The options of a new node. They ask nothing of a driver beyond the I/O contract.
@@ -89,6 +92,7 @@ impl Default for Options {
             max_tracked_keys: usize::MAX,
             prefers_snapshots: false,
             advice: Advice::Commands,
+            hosted: None,
         }
     }
 }
@@ -214,6 +218,19 @@ impl Options {
     /// invalidated even though they have not changed.
     pub const fn max_tracked_keys(self, max_tracked_keys: usize) -> Self {
         Self { max_tracked_keys, ..self }
+    }
+
+    /// Makes the node a member of a [group](crate::groups), which sleeps while it is idle. Its host notices silent peers, and
+    /// decides on the founding. A new group begins with the version `first` at most, which the builds of all hosts support.
+    ///
+    /// The member does not gather calls, because its host's clients have done so. A second wait cost a tenth more time.
+    pub(crate) const fn hosted(self, first: Version) -> Self {
+        Self { hosted: Some(first), ..self }.keep_alive(false).may_found(false).gathering(0)
+    }
+
+    #[inline]
+    pub(crate) const fn is_hosted(&self) -> bool {
+        self.hosted.is_some()
     }
 
     /// Makes the node send snapshots even in place of a shorter log, so that small tests install some.

@@ -7,6 +7,9 @@ use crate::node::Node;
 use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
 
+/// The time without a request after which a group sleeps.
+const SLEEP_AFTER: Micros = 500_000;
+
 impl Options {
     /// Lets the node pass for an older build, so that its cluster stays at `cluster_version`.
     #[cfg(feature = "sim")]
@@ -18,6 +21,9 @@ impl Options {
     /// Passes on the options that the replica has too.
     pub(in crate::node) fn configure<S: StateMachine>(&self, replica: &mut Replica<S>) {
         replica.set_thrifty(self.is_thrifty);
+        if self.is_hosted() {
+            replica.sleep_after(Some(SLEEP_AFTER));
+        }
         if self.replies_in_chunks {
             replica.reply_in_pieces();
         }

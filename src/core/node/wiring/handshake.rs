@@ -51,6 +51,10 @@ impl<S: StateMachine> Node<S> {
 
     #[cold]
     pub(in crate::node) fn dial_failed(&mut self, peer: NodeId) {
+        // A member that starts while a host is silent has lost no link, and would keep its group awake for that host.
+        if self.options().is_hosted() && self.member.is_some() && self.network.links.link_of(peer).is_none() {
+            self.out.inbox.push(replica::Event::Unreachable { peer });
+        }
         if let Some(address) = self.network.links.dial_failed(peer, self.situation.now.mono) {
             self.tell_belonging(|it, talks| it.miss(&address, talks));
         }
@@ -210,7 +214,8 @@ impl<S: StateMachine> Node<S> {
         self.amendments.peer_connected(facts.cluster.and(incarnation.announcement.amendment));
         let is_unknown = self.network.links.incarnation(peer).is_none();
         let has_restarted = self.network.links.set_incarnation(peer, incarnation);
-        if has_restarted && self.member.is_some() {
+        // A sleeping group must hear of each peer that is back, whether or not its process is new.
+        if (has_restarted || self.options().is_hosted()) && self.member.is_some() {
             self.out.inbox.push(replica::Event::Restarted { peer });
         }
         if (is_unknown || has_restarted) && self.situation.is_embedded {
@@ -276,8 +281,10 @@ impl<S: StateMachine> Node<S> {
             text.pop();
         }
         let is_stranger = matches!(severity, Severity::Stranger(_));
-        // A node that joins by itself is refused until it has been added, which needs no operator.
-        if !(self.network.roster().applicants.contains_key(&peer) && is_stranger) {
+        // A node that joins by itself is refused until it has been added, which needs no operator. The members of
+        // groups join and are repaired all the time, and their hosts report those that are stuck.
+        let is_joining = self.network.roster().applicants.contains_key(&peer) && is_stranger;
+        if !is_joining && !self.options().is_hosted() {
             self.out.warn_once(format!("another node was refused, and told: {text}"));
         }
         // Only a member of a formed cluster may make another node halt.

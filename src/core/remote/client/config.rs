@@ -30,7 +30,9 @@ pub struct Config {
     /// How long a call is retried before it fails, in microseconds. The default is 10 s, and the minimum is 1 ms.
     pub call_timeout: Micros,
     /// Returns the feature level of an encoded command.
-    pub(in crate::remote) level_of: fn(&[u8]) -> u64,
+    pub(crate) level_of: fn(&[u8]) -> u64,
+    /// The time without a write after which the client confirms its session.
+    pub(crate) long_rest: Micros,
     /// `None` if the client uses only its `addresses`. Only its driver can know whether others are safe.
     pub(in crate::remote) protection: Option<Protection>,
 }
@@ -55,6 +57,7 @@ impl Config {
             token: String::new(),
             call_timeout: 10_000_000,
             level_of: |_| 0,
+            long_rest: LONG_REST,
             protection: None,
         }
     }
@@ -96,7 +99,7 @@ impl Config {
             attempt_timeout: self.call_timeout / 2,
             max_window: WINDOW,
             starts_slowly: true,
-            long_rest: LONG_REST,
+            long_rest: self.long_rest,
             ..clerk::Config::new([], nonce)
         }
     }

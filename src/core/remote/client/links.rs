@@ -205,7 +205,8 @@ fn failure_of(address: &str, reason: Reason, why: String, was_open: bool) -> Fai
         Reason::OtherCluster if !was_open => {
             Failure::Lasting(CallError::OtherCluster(format!("{address}: {why}")))
         }
-        Reason::Denied | Reason::OtherCluster | Reason::Malformed | Reason::Unavailable => {
+        Reason::NoGroup if !was_open => Failure::Lasting(CallError::NoGroup(why)),
+        Reason::Denied | Reason::OtherCluster | Reason::NoGroup | Reason::Malformed | Reason::Unavailable => {
             Failure::Passing(why)
         }
     }

@@ -234,6 +234,16 @@ impl<T> Client<T> {
         self.gathering.wake_at == Some(0)
     }
 
+    pub(crate) fn has_calls(&self) -> bool {
+        self.clerk.pending() > 0 || !self.events.is_empty()
+    }
+
+    /// Dials at the next call, whatever the addresses have shown so far.
+    pub(crate) fn forget_failures(&mut self) {
+        let failed = self.addresses.iter().filter(|(_, it)| matches!(it.failure, Some(Failure::Lasting(_))));
+        Vec::from_iter(failed.map(|(at, _)| *at)).into_iter().for_each(|at| self.start_over(at));
+    }
+
     fn step_clerk(&mut self) {
         // An attempt that cannot be sent comes straight back as another event.
         while !self.events.is_empty() {

@@ -68,7 +68,7 @@ impl Door {
 
     fn identify(&self, token: &str) -> Identity {
         let user = self.judge.user(token)?;
-        let owner = if planted!("remote-sessions-have-no-owner") {
+        let owner = if self.is_for_hosts || planted!("remote-sessions-have-no-owner") {
             Owner::default()
         } else {
             Owner::identified(user.as_bytes(), 0)

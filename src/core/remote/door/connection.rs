@@ -32,8 +32,9 @@ const STALL_UNDER_PRESSURE: u32 = SECOND;
 /// The bytes of an unfinished transfer that count as progress.
 const PROGRESS: usize = 64 << 10;
 
-/// The ticks after which a connection without calls is closed, because its client may be gone.
+/// The ticks after which a connection without calls is closed, because its client may be gone, and the same for a host.
 const IDLE: u32 = 300 * SECOND;
+const IDLE_HOST: u32 = 3 * SECOND;
 
 /// The time between two pulses.
 const PULSE: Micros = 500_000;
@@ -149,15 +150,15 @@ impl Connection {
         freed
     }
 
-    /// Returns whether the connection may stay, if a client may be stalled for `patience` ticks.
-    fn tick(&mut self, patience: u32) -> bool {
+    /// Returns whether the connection may stay, if a client may be stalled for `patience` ticks, and `idle` for as many.
+    fn tick(&mut self, patience: u32, idle: u32) -> bool {
         let decoder = &self.pipe.decoder;
         let is_sending = decoder.unfinished() > 0 && !decoder.has_frame() && self.wants_input();
         let stalled = self.sending.tick(is_sending).max(self.reading.tick(self.pipe.held() > 0));
         self.age += 1;
         match self.stage {
             Stage::Greeting => self.age <= GREETING,
-            Stage::Open { .. } => stalled <= patience && self.age <= IDLE,
+            Stage::Open { .. } => stalled <= patience && self.age <= idle,
             Stage::Closing(_) => self.age <= LINGER,
         }
     }
@@ -286,6 +287,7 @@ impl Door {
         }
         let is_pressed = self.is_under_pressure() && !planted!("door-keeps-stalled-clients");
         let patience = if is_pressed { STALL_UNDER_PRESSURE } else { STALL };
+        let idle = if self.is_for_hosts { IDLE_HOST } else { IDLE };
         let (mut connections, mut ended) = (mem::take(&mut self.connections), Vec::new());
         for (&link, connection) in &mut connections {
             let is_open = matches!(connection.stage, Stage::Open { .. });
@@ -294,9 +296,9 @@ impl Door {
             if is_waiting {
                 connection.age = 0;
             }
-            if !connection.tick(patience) {
+            if !connection.tick(patience, idle) {
                 ended.push(link);
-                if is_open && connection.age <= IDLE {
+                if is_open && connection.age <= idle {
                     self.warn(
                         "dropped a client that has stopped reading its replies, or sending its request",
                     );

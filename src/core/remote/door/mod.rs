@@ -66,6 +66,8 @@ pub struct Door {
     max_command: usize,
     max_connections: usize,
     judge: Judge,
+    /// Whether the clients are the hosts of this node's group.
+    is_for_hosts: bool,
     standing: Standing,
     siblings: Siblings,
 
@@ -126,6 +128,7 @@ impl Door {
             max_connections: access.max_connections,
             siblings: Siblings::new(access.allows()),
             judge: Judge::new(access, |it| S::is_for_clients(it).then(|| S::level(it)), supervisor),
+            is_for_hosts: false,
             standing: Standing::default(),
             connections: BTreeMap::new(),
             last_link: 0,
@@ -153,6 +156,12 @@ impl Door {
     /// Keeps the number of sockets at or below `most`, whatever the `Access` allows.
     pub(crate) fn limit_sockets(&mut self, most: usize) {
         self.max_connections = self.max_connections.min(most.saturating_sub(SPARE_CONNECTIONS).max(1));
+    }
+
+    /// Makes this the door for the calls at the hosts of a group. Those have the sessions and the keys of the node's own
+    /// callers. Their connections cost little to open, so the door closes idle ones soon, and then needs no ticks.
+    pub(crate) fn for_hosts(self) -> Self {
+        Self { is_for_hosts: true, ..self }
     }
 
     /// Takes the node's result of the [`Action::Call`] with this `tag`.

@@ -44,6 +44,11 @@ impl Door {
         *self.siblings.port.insert(DoorPort { address, has_tls, allows: self.siblings.allows })
     }
 
+    /// Notes that the door is behind the `port` of a host.
+    pub(crate) const fn listen_as(&mut self, port: DoorPort) {
+        self.siblings.port = Some(port);
+    }
+
     /// Takes the node's new `directory`.
     pub(crate) fn set_directory(&mut self, directory: &DoorDirectory) {
         if self.siblings.follow(directory) {

@@ -85,8 +85,16 @@ impl LogWriter {
 
     /// Returns the length of a new spare. Spares are short until the log has filled a quarter of its first segment. The
     /// short files then last while the first spares of full length are made.
+    ///
+    /// In a log that grows slowly, a spare has about half the length of all segments, and no less than the current segment.
     fn spare_len(&self) -> u64 {
         let short = self.first_segment_len;
+        if self.grows_slowly {
+            let total =
+                self.segments.iter().map(|it| it.len).sum::<u64>().min(self.segment_len.saturating_mul(2));
+            let current = self.segments.current().filter(|it| it.allocated).map_or(0, |it| it.len);
+            return (total.next_power_of_two() / 2).max(current).clamp(short, self.segment_len);
+        }
         let is_young = self.segments.count() == 1
             && self.segments.current().is_some_and(|it| it.len <= short && it.used < short / 4);
         if is_young { short } else { self.segment_len }

@@ -215,7 +215,7 @@ fn handshake_times_out_only_in_a_step_that_runs_the_timers() {
 
 #[test]
 fn link_takes_one_more_frame_when_its_output_has_just_reached_the_limit() {
-    let (mut links, mut events) = (crate::node::embedded::links::Links::new(0), Vec::new());
+    let (mut links, mut events) = (crate::node::embedded::links::Links::new(0, false), Vec::new());
     let _: Event<Tape> = links.open(1, None);
     let frame = Frame(vec![bytes::Bytes::from(vec![0; 1 << 20]); 64].into());
     let actions = [(); 3].map(|()| links.send::<Tape, u64>(1, frame.clone(), &mut events));

@@ -27,7 +27,7 @@ impl<S: StateMachine> Startup<S> {
                 "the name of this disk is not random: if the disk is lost, an empty one may be taken for it";
             cx.out.warn(text.into());
         }
-        let formation = Formation::new(cx.node.config.storage(), identity, cluster, &recovered);
+        let formation = Formation::new(cx.node.storage(), identity, cluster, &recovered);
         self.forming = Some(recovered);
         cx.out.start(Work::Form(formation));
     }

@@ -112,7 +112,7 @@ impl<S: StateMachine> Startup<S> {
         let kept = config.snapshot_log_bytes.map_or(KEPT_LOG, |it| KEPT_LOG.min(it / 4)) as usize;
         // Checkpoints are frequent, so the log after the last checkpoint fits into memory.
         let kept = if cx.node.has_database { usize::MAX } else { kept.max(config.raft.trailing_bytes) };
-        let recovery = Recovery::new(config.storage()).keeping(kept);
+        let recovery = Recovery::new(cx.node.storage()).keeping(kept);
         if cx.node.program.is_some() {
             cx.out.start(Work::ReadResults(Default::default()));
         }

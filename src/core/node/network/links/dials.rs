@@ -24,6 +24,9 @@ pub(super) const BACKOFF_MAX: Micros = 1_000_000;
 /// The extra delay before a node dials a peer with a higher id. Normally that peer dials first.
 pub(super) const LOWER_ID_DELAY: Micros = 1_000_000;
 
+/// The time between two dials to a silent host, in case nobody reports that it is back.
+const SUSPENSION: Micros = 60_000_000;
+
 /// The longest time between a failed dial and the next.
 pub(in crate::node) const LONGEST_PAUSE: Micros = LOWER_ID_DELAY + BACKOFF_MAX;
 
@@ -116,10 +119,31 @@ impl Links {
     /// Schedules the next dial to `peer` after a random 50 to 100 % of its backoff, and doubles the backoff.
     pub(super) fn retry(&mut self, peer: NodeId, now: Micros) {
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        let late = delay(self.own, peer, entry.is_contact || self.is_seeking);
+        let late = if entry.is_suspended {
+            SUSPENSION
+        } else {
+            delay(self.own, peer, entry.is_contact || self.is_seeking)
+        };
         let wait = late + entry.backoff / 2 + self.rng.below(entry.backoff / 2 + 1);
         entry.dial = Dial::At(now.saturating_add(wait));
         entry.backoff = (entry.backoff * 2).min(BACKOFF_MAX);
+    }
+
+    /// Puts off the dials to `peer` that follow the present one, because its host is silent.
+    pub(in crate::node) fn suspend_dials(&mut self, peer: NodeId) {
+        if let Some(entry) = self.peers.get_mut(&peer) {
+            entry.is_suspended = true;
+        }
+    }
+
+    /// Dials `peer` as if it were new, because its host is back. Returns `false` if no dial was put off.
+    pub(in crate::node) fn resume_dials(&mut self, peer: NodeId, now: Micros) -> bool {
+        let Some(entry) = self.peers.get_mut(&peer).filter(|it| it.is_suspended) else { return false };
+        (entry.is_suspended, entry.backoff) = (false, BACKOFF_MIN);
+        if let Dial::At(at) = &mut entry.dial {
+            *at = now.saturating_add(delay(self.own, peer, entry.is_contact || self.is_seeking));
+        }
+        true
     }
 
     /// Resets all backoffs and makes every scheduled dial due at once. Called when peers that have rejected
