@@ -15,7 +15,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -33,8 +33,9 @@ use crate::sys::{self, Directory};
 #[doc(hidden)]
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// The maximum number of file handles that are kept open.
+/// The maximum number of file handles that are kept open, and the same for a member of a group.
 const MAX_OPEN: usize = 64;
+const FEW_OPEN: usize = 8;
 
 /// The maximum number of zero bytes that one write call writes.
 pub(crate) const ZERO_CHUNK: usize = 256 << 10;
@@ -76,6 +77,7 @@ struct Shared {
     path: PathBuf,
     hold: Mutex<Arc<Hold>>,
     open: Mutex<BTreeMap<FileName, Arc<File>>>,
+    max_open: AtomicUsize,
     /// Whether the directory may be modified. If false, only listing and reading are allowed.
     writable: bool,
     history: Arc<history::History>,
@@ -140,6 +142,7 @@ impl Files {
                 path,
                 hold: Mutex::new(Arc::new(Hold { directory, lock })),
                 open,
+                max_open: AtomicUsize::new(MAX_OPEN),
                 writable,
                 history,
                 emptied: AtomicU64::new(0),
@@ -317,7 +320,7 @@ impl Files {
             return Ok(Arc::clone(file));
         }
         let file = Arc::new(OpenOptions::new().read(true).write(self.shared.writable).open(self.path(name))?);
-        keep(&mut open, name, &file);
+        self.keep(&mut open, name, &file);
         Ok(file)
     }
 
@@ -362,7 +365,7 @@ impl Files {
         let mut options = sys::private_file();
         options.read(true).write(true).create(true).truncate(true);
         let file = Arc::new(options.open(self.path(name))?);
-        keep(&mut self.table(), name, &file);
+        self.keep(&mut self.table(), name, &file);
         Ok(())
     }
 
@@ -493,7 +496,7 @@ impl Files {
             let moved = open.remove(&from);
             open.remove(&to);
             if let Some(file) = moved {
-                keep(&mut open, to, &file);
+                self.keep(&mut open, to, &file);
             }
         }
         self.free_space(replaced);
@@ -529,20 +532,24 @@ impl Files {
             space::free(file, self.reclaimer.as_ref());
         }
     }
-}
 
-/// Adds a file handle to the table of open files. A full table is cleared first, which is acceptable because
-/// that is rare and reopening a file is cheap.
-fn keep(open: &mut BTreeMap<FileName, Arc<File>>, name: FileName, file: &Arc<File>) {
-    if open.len() >= MAX_OPEN {
-        open.clear();
+    /// Adds a file handle to the table of open files. A full table is cleared first, which is acceptable because
+    /// that is rare and reopening a file is cheap.
+    fn keep(&self, open: &mut BTreeMap<FileName, Arc<File>>, name: FileName, file: &Arc<File>) {
+        if open.len() >= self.shared.max_open.load(Ordering::Relaxed) {
+            open.clear();
+        }
+        open.insert(name, Arc::clone(file));
     }
-    open.insert(name, Arc::clone(file));
+
+    pub(crate) fn keep_few_open(&self) {
+        self.shared.max_open.store(FEW_OPEN, Ordering::Relaxed);
+    }
 }
 
 /// Creates a directory and any missing ancestors. Fsyncs the parent of each new directory, so that the new
 /// entry survives a crash.
-fn make_directory(path: &Path) -> io::Result<()> {
+pub fn make_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }

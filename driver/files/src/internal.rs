@@ -2,8 +2,11 @@
 
 pub use crate::advice::{advice, advise_subcommands};
 pub use crate::busy_poll::BusyPoll;
-pub use crate::layout::{DATABASE_FOLDER, LOG_FOLDER, has_log, log_folder};
+pub use crate::directory::make_directory;
+pub use crate::lane::Lane;
+pub use crate::layout::{DATABASE_FOLDER, DIRECTORY_FOLDER, GROUPS_FOLDER, LOG_FOLDER, has_log, log_folder};
 pub use crate::panics::{naming_entry, panic_message, run_task, without_entry};
+pub use crate::pool::{Pool, Pools};
 pub use crate::sys::{fleeting_home, max_open_files};
 
 /// The calls that differ between operating systems.

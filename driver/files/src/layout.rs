@@ -14,6 +14,12 @@ pub const LOG_FOLDER: &str = "log";
 /// The folder of the database.
 pub const DATABASE_FOLDER: &str = "database";
 
+/// The folder in which a host of groups keeps its member of the directory.
+pub const DIRECTORY_FOLDER: &str = "directory";
+
+/// The folder in which such a host keeps a folder for each of its other members.
+pub const GROUPS_FOLDER: &str = "groups";
+
 /// Returns whether `folder` has any file of a node's log, or an unfinished restore.
 pub fn has_log(folder: &Path) -> bool {
     history::files(folder).next().is_some() || folder.join(UNFINISHED).exists()

@@ -66,12 +66,13 @@
 //! | files | purpose |
 //! | --- | --- |
 //! | `lanes` | all disk threads behind one interface; start reading here |
+//! | `lane`, `pool` | one queue of work; the threads that the queues of many nodes share |
 //! | `log_lane`, `sync_times` | the thread that writes and fsyncs the log; its timing statistics |
 //! | `log_disk`, `direct`, `page_cache` | how the log is written: in whole pages, with or without the page cache |
-//! | `job_lane` | the threads for recovery, snapshots and spare segments |
+//! | `job_lane`, `pacer` | the threads for recovery, snapshots and spare segments; their throttling |
 //! | `directory`, `directory_lock`, `errors` | single file operations; the lock file; conversion of OS errors |
 //! | `layout` | finds the log in the directory of a node with a database |
-//! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
+//! | `space`, `reclaim`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
 //! | `recovery` | founds a new cluster from the directories of stopped nodes |
 //! | `clock` | a clock that keeps running while the machine is suspended |
 //! | `advice` | knows whether messages should name the commands of a command line |
@@ -88,11 +89,17 @@ mod descriptors;
 mod direct;
 mod directory;
 mod errors;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod lane;
 mod lanes;
 mod layout;
 mod log_disk;
+mod pacer;
 mod page_cache;
 mod panics;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod pool;
+mod reclaim;
 mod space;
 mod supervisor;
 #[allow(missing_docs, reason = "only `internal` exports this module")]

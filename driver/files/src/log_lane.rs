@@ -11,12 +11,11 @@
 //! afford to block may then perform a group [on its own thread](LogLane::perform_here).
 
 use std::io;
-use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_core::storage::{BatchId, DiskBatch, DiskError, DiskOp, DiskResult};
@@ -24,6 +23,8 @@ use quorate_core::storage::{BatchId, DiskBatch, DiskError, DiskOp, DiskResult};
 use super::Files;
 use super::log_disk::LogDisk;
 pub use super::sync_times::SyncTimes;
+use crate::lane::Lane;
+use crate::pool::Pool;
 
 /// The maximum number of batches in one group commit. The limit prevents a steady stream of new batches from
 /// delaying the earlier results forever.
@@ -41,21 +42,19 @@ pub struct Completion {
     pub result: Result<(), DiskError>,
 }
 
-/// The event loop's handle to the thread that writes the log.
+/// The event loop's handle to the thread that writes the log. Dropping it does not wait for the queued writes, because a
+/// stalled disk must not delay shutdown, and nothing relies on a write that was never reported as done.
 #[derive(Debug)]
 pub struct LogLane {
-    submit: Option<Sender<DiskBatch>>,
+    lane: Lane<DiskBatch>,
     /// The number of submitted batches whose results have not been collected yet.
     outstanding: usize,
     /// The writer, shared so that the event loop can also write directly. The log thread holds the lock while
     /// it performs a group of batches.
     writer: Arc<Mutex<Writer>>,
     completions: Receiver<Completion>,
-    thread: Option<JoinHandle<()>>,
     times: Arc<SyncTimes>,
     full: Arc<AtomicBool>,
-    /// Set before the thread's last wake-up. `JoinHandle::is_finished` may still be false when the driver looks.
-    has_panicked: Arc<AtomicBool>,
 }
 
 impl LogLane {
@@ -67,7 +66,16 @@ impl LogLane {
 
     /// Like `start`, but uses `O_DIRECT` only if `direct_io` is true.
     pub fn start_with(disk: Files, waker: Waker, direct_io: bool) -> io::Result<Self> {
-        let (submit, batches) = channel();
+        Self::start_in(None, disk, waker, direct_io)
+    }
+
+    /// Like `start_with`, but uses the threads of `pool` if there is one.
+    pub(crate) fn start_in(
+        pool: Option<&Pool>,
+        disk: Files,
+        waker: Waker,
+        direct_io: bool,
+    ) -> io::Result<Self> {
         let (report, completions) = channel();
         let times = Arc::new(SyncTimes::default());
         let full = Arc::new(AtomicBool::new(false));
@@ -78,34 +86,14 @@ impl LogLane {
             failed: None,
         };
         let writer = Arc::new(Mutex::new(writer));
-        let has_panicked = Arc::new(AtomicBool::new(false));
-        let (shared, panicked) = (Arc::clone(&writer), Arc::clone(&has_panicked));
-        let thread = thread::Builder::new().name("log".into()).spawn(move || {
-            if panic::catch_unwind(AssertUnwindSafe(|| run(&shared, &batches, &report, &waker))).is_err() {
-                panicked.store(true, Ordering::Release);
-                waker.wake();
-            }
-        })?;
-        Ok(Self {
-            submit: Some(submit),
-            outstanding: 0,
-            writer,
-            completions,
-            thread: Some(thread),
-            times,
-            full,
-            has_panicked,
-        })
+        let lane = Lane::start("log", pool, waker.clone(), group_commit(Arc::clone(&writer), report, waker))?;
+        Ok(Self { lane, outstanding: 0, writer, completions, times, full })
     }
 
     /// Queues a batch for the log thread. [`try_next`](Self::try_next) later returns its result.
     pub fn submit(&mut self, batch: DiskBatch) {
         self.outstanding += 1;
-        if let Some(submit) = &self.submit {
-            // Sending only fails if the log thread has panicked, which `is_alive` detects. Ignoring the error
-            // is safe, because the batch is then never reported as done.
-            let _ = submit.send(batch);
-        }
+        self.lane.send(batch);
     }
 
     /// Returns the next available result without blocking. Results arrive in the order in which the batches
@@ -145,15 +133,12 @@ impl LogLane {
 
     /// Returns whether the log thread is still running.
     pub fn is_alive(&self) -> bool {
-        !self.has_panicked.load(Ordering::Acquire)
+        self.lane.is_alive()
     }
 
     /// Blocks until the log thread has processed all queued batches and exited.
-    pub(crate) fn join(mut self) {
-        self.submit = None;
-        // Ignore a panic of the thread: its message has already been printed, and no later write was reported
-        // as done.
-        let _ = self.thread.take().map(JoinHandle::join);
+    pub(crate) fn join(self) {
+        self.lane.join();
     }
 
     /// Returns the statistics on the number and duration of log fsyncs.
@@ -166,14 +151,6 @@ impl LogLane {
     }
 }
 
-impl Drop for LogLane {
-    fn drop(&mut self) {
-        // Closing the channel lets the thread finish its queue and exit. The thread is not joined, because a
-        // stalled disk must not delay shutdown, and nothing relies on a write that was never reported as done.
-        self.submit = None;
-    }
-}
-
 /// Returns the total number of bytes that `batches` write.
 pub fn written_bytes(batches: &[DiskBatch]) -> usize {
     let written = |op: &DiskOp| match op {
@@ -183,25 +160,19 @@ pub fn written_bytes(batches: &[DiskBatch]) -> usize {
     batches.iter().flat_map(|batch| &batch.ops).map(written).sum()
 }
 
-fn run(
-    writer: &Mutex<Writer<impl Perform>>,
-    batches: &Receiver<DiskBatch>,
-    report: &Sender<Completion>,
-    waker: &Waker,
-) {
+/// Returns the handler of the lane, which writes a batch together with those that wait behind it.
+fn group_commit(
+    writer: Arc<Mutex<Writer<impl Perform>>>,
+    report: Sender<Completion>,
+    waker: Waker,
+) -> impl FnMut(DiskBatch, &mut dyn Iterator<Item = DiskBatch>) {
     let mut group = Vec::new();
-    while let Ok(first) = batches.recv() {
+    move |first, rest| {
         group.push(first);
-        while group.len() < MAX_GROUP {
-            match batches.try_recv() {
-                Ok(next) => group.push(next),
-                Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
-            }
-        }
-        // If performing the group panics, no result is sent. The event loop notices through `is_alive` that the
-        // thread has died.
+        group.extend(rest.take(MAX_GROUP - 1));
+        // If performing the group panics, no result is sent. The event loop notices that through `is_alive`.
         let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
-        for completion in writer.perform(&group, waker) {
+        for completion in writer.perform(&group, &waker) {
             // Sending only fails if the event loop has exited, so the error is ignored.
             let _ = report.send(completion);
         }
@@ -466,16 +437,13 @@ mod tests {
     #[test]
     fn log_thread_groups_all_queued_batches_and_reports_them_in_order() {
         let (_dir, writer) = writer();
-        let (submit, batches) = channel();
         let (report, completions) = channel();
-        for id in 1..=20 {
-            submit.send(batch(id, [write(LOG, id, "x"), sync(LOG)])).unwrap();
-        }
-        drop(submit);
+        let mut batches = (1..=20).map(|id| batch(id, [write(LOG, id, "x"), sync(LOG)]));
         let times = Arc::clone(&writer.times);
-        let waker = Waker::noop().clone();
-        let writer = Mutex::new(writer);
-        thread::spawn(move || run(&writer, &batches, &report, &waker)).join().unwrap();
+        group_commit(Mutex::new(writer).into(), report, Waker::noop().clone())(
+            batches.next().unwrap(),
+            &mut batches,
+        );
         let ids: Vec<_> = completions.iter().map(|c| (c.batch, c.result)).collect();
         assert_eq!(ids, (1..=20).map(|id| (id, Ok(()))).collect::<Vec<_>>());
         assert_eq!(times.count(), 1);
@@ -547,10 +515,8 @@ mod tests {
         let (disk, full) = (Full { tries: 2.into(), done: Vec::new().into() }, Arc::<AtomicBool>::default());
         let writer = Writer { disk, times: Arc::default(), full: Arc::clone(&full), failed: None };
         let (waker, seen) = test_waker::recording(move || full.load(Ordering::Relaxed));
-        let (submit, batches) = channel();
-        submit.send(batch(1, [write(LOG, 0, "a"), sync(LOG)])).unwrap();
-        drop(submit);
-        run(&Mutex::new(writer), &batches, &channel().0, &waker);
+        let first = batch(1, [write(LOG, 0, "a"), sync(LOG)]);
+        group_commit(Mutex::new(writer).into(), channel().0, waker)(first, &mut std::iter::empty());
         assert_eq!(seen.try_iter().collect::<Vec<_>>(), [true, false]);
     }
 

@@ -3,20 +3,14 @@
 //!
 //! Short and long jobs have separate threads, so a short job never waits behind a long job. Background jobs,
 //! which nothing waits for, are throttled while the node serves clients. A state on disk has further threads.
-//!
-//! `pacer` implements that throttling, and `reclaim` is the thread that frees the disk space of removed files.
-
-mod pacer;
-mod reclaim;
 
 use std::any::Any;
 use std::io;
-use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_core::internal::methods::*;
@@ -24,10 +18,12 @@ use quorate_core::node::{Garbage, Job, Pace};
 use quorate_core::replica::StateMachine;
 use quorate_core::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 
-use self::pacer::Pacer;
-use crate::Files;
 use crate::descriptors::{Shortage, Waiting};
+use crate::lane::Lane;
+use crate::pacer::Pacer;
 use crate::page_cache::CachedRange;
+use crate::pool::{Pool, Pools};
+use crate::{Files, reclaim};
 
 /// How long the garbage thread frees memory before it sleeps.
 const DROP_TIME: Duration = Duration::from_micros(500);
@@ -68,6 +64,7 @@ pub struct JobLanes<S: StateMachine> {
     /// The thread for a state on disk, and one for each query lane. Each starts with its first job. `None` if it
     /// could not be started, in which case the thread for long jobs does its work.
     state: Vec<OnceLock<Option<JobLane<S>>>>,
+    state_pool: Option<Pool>,
     disk: Files,
     waker: Waker,
     shortage: Waiting,
@@ -81,13 +78,27 @@ impl<S: StateMachine> JobLanes<S> {
         Job<S>: Send,
         Garbage<S>: Send,
     {
-        let served = Arc::default();
+        Self::start_in(None, disk, waker)
+    }
+
+    /// Like `start`, but uses the threads of `pools` if there are any.
+    pub(crate) fn start_in(pools: Option<&Pools>, disk: &Files, waker: &Waker) -> io::Result<Self> {
+        let served = pools.map(|it| Arc::clone(&it.served)).unwrap_or_default();
+        let reclaimer = pools.map_or_else(|| reclaim::start(&served), |it| Ok(it.reclaimer.clone()))?;
         let shortage = Waiting(Arc::new(Shortage::new(waker.clone())));
-        let disk = disk.reclaimed_by(reclaim::start(&served)?).waiting_in(Arc::clone(&shortage.0));
-        let start = |name| JobLane::start(name, disk.clone(), &served, waker.clone());
-        let (short, long, garbage) = (start("jobs")?, start("snapshots")?, start("garbage")?);
-        let state = (0..=Job::<S>::QUERY_LANES).map(|_| OnceLock::new()).collect();
-        Ok(Self { short, long, garbage, served, state, disk, waker: waker.clone(), shortage })
+        let disk = disk.reclaimed_by(reclaimer).waiting_in(Arc::clone(&shortage.0));
+        let start = |name, pool| JobLane::start((name, pool), disk.clone(), &served, waker.clone());
+        Ok(Self {
+            short: start("jobs", pools.map(|it| &it.short_jobs))?,
+            long: start("snapshots", pools.map(|it| &it.long_jobs))?,
+            garbage: start("garbage", pools.map(|it| &it.short_jobs))?,
+            state: (0..=Job::<S>::QUERY_LANES).map(|_| OnceLock::new()).collect(),
+            state_pool: pools.map(|it| it.states.clone()),
+            served,
+            disk,
+            waker: waker.clone(),
+            shortage,
+        })
     }
 
     fn lanes(&self) -> impl Iterator<Item = &JobLane<S>> {
@@ -105,7 +116,9 @@ impl<S: StateMachine> JobLanes<S> {
             Pace::Short | Pace::Ahead => self.short.submit(job),
             Pace::State => {
                 let (name, at) = job.query_lane().map_or(("state", 0), |lane| ("queries", lane + 1));
-                let start = || JobLane::start(name, self.disk.clone(), &self.served, self.waker.clone()).ok();
+                let threads = (name, self.state_pool.as_ref());
+                let start =
+                    || JobLane::start(threads, self.disk.clone(), &self.served, self.waker.clone()).ok();
                 self.state[at].get_or_init(start).as_ref().unwrap_or(&self.long).submit(job);
             }
             _ => self.long.submit(job),
@@ -176,23 +189,19 @@ impl<S: StateMachine> JobLanes<S> {
     /// machine's own code when they write or read a snapshot, so the caller should propagate the panic with
     /// [`std::panic::resume_unwind`].
     pub fn take_panic(&self) -> Option<Box<dyn Any + Send>> {
-        self.lanes().find_map(|lane| lane.panic.try_recv().ok())
+        self.lanes().find_map(|it| it.lane.take_panic())
     }
 
     /// Blocks until the threads have processed all queued work and exited.
     pub(crate) fn join(self) {
         drop(self.shortage);
         let state = self.state.into_iter().filter_map(|it| it.into_inner().flatten());
-        for JobLane { submit, thread, .. } in state.chain([self.short, self.long, self.garbage]) {
-            drop(submit);
-            // Joining cannot fail, because the thread catches its own panics.
-            let _ = thread.join();
-        }
+        state.chain([self.short, self.long, self.garbage]).for_each(|it| it.lane.join());
     }
 
     /// Returns whether all threads are still running.
     pub fn are_alive(&self) -> bool {
-        self.lanes().all(JobLane::is_alive)
+        self.lanes().all(|it| it.lane.is_alive())
     }
 }
 
@@ -225,48 +234,38 @@ struct Shared {
 /// it: saving a snapshot can take long, and an unfinished snapshot is harmless.
 #[derive(Debug)]
 struct JobLane<S: StateMachine> {
-    submit: Sender<Work<S>>,
+    lane: Lane<Work<S>>,
     shared: Arc<Shared>,
     finished: Receiver<Report<S>>,
-    panic: Receiver<Box<dyn Any + Send>>,
-    thread: JoinHandle<()>,
 }
 
 impl<S: StateMachine> JobLane<S> {
-    fn start(name: &str, disk: Files, served: &Arc<AtomicU64>, waker: Waker) -> io::Result<Self>
-    where
-        Job<S>: Send,
-        Garbage<S>: Send,
-    {
-        let (submit, work) = channel();
-        let (report, finished) = channel();
-        let shared = Arc::new(Shared::default());
-        let (report_panic, panic) = channel();
-        let (served, lane_waker) = (Arc::clone(served), waker.clone());
-        let lane = Lane { disk, work, shared: Arc::clone(&shared), served, report, waker: lane_waker };
-        let run = move || {
-            if let Err(cause) = panic::catch_unwind(AssertUnwindSafe(|| lane.run())) {
-                // Sending only fails if the event loop has exited, so the error is ignored.
-                let _ = report_panic.send(cause);
-                waker.wake();
-            }
+    fn start(
+        (name, pool): (&str, Option<&Pool>),
+        disk: Files,
+        served: &Arc<AtomicU64>,
+        waker: Waker,
+    ) -> io::Result<Self> {
+        let ((report, finished), shared) = (channel(), Arc::<Shared>::default());
+        let mut runner = Runner {
+            disk,
+            shared: Arc::clone(&shared),
+            served: Arc::clone(served),
+            pool: pool.cloned(),
+            report,
+            waker: waker.clone(),
+            measured_at: Instant::now(),
         };
-        let thread = thread::Builder::new().name(name.into()).stack_size(crate::STACK_BYTES).spawn(run)?;
-        Ok(Self { submit, shared, finished, panic, thread })
+        Ok(Self { lane: Lane::start(name, pool, waker, move |work, _| runner.run(work))?, shared, finished })
     }
 
     fn submit(&self, job: Job<S>) {
         self.send(Work::Job(Box::new(job)));
     }
 
-    fn is_alive(&self) -> bool {
-        !self.thread.is_finished()
-    }
-
     fn send(&self, work: Work<S>) {
         self.shared.waiting.fetch_add(usize::from(work.is_urgent()), Relaxed);
-        // Sending only fails if the job thread has panicked, which `is_alive` detects.
-        let _ = self.submit.send(work);
+        self.lane.send(work);
     }
 }
 
@@ -274,55 +273,49 @@ impl<S: StateMachine> JobLane<S> {
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state owned by one job thread.
-struct Lane<S: StateMachine> {
+struct Runner<S: StateMachine> {
     disk: Files,
-    work: Receiver<Work<S>>,
     shared: Arc<Shared>,
     served: Arc<AtomicU64>,
+    pool: Option<Pool>,
     report: Sender<Report<S>>,
     waker: Waker,
+    /// The time of the last query of the free space.
+    measured_at: Instant,
 }
 
-impl<S: StateMachine> Lane<S> {
-    fn run(self) {
-        let mut measured_at = Instant::now();
-        for work in &self.work {
-            self.shared.waiting.fetch_sub(usize::from(work.is_urgent()), Relaxed);
-            match work {
-                Work::Job(mut job) => {
-                    match job.pace() {
-                        Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
-                        _ if job.is_needed_to_start() => {
-                            let perform = |op: &DiskOp| self.disk.perform(op);
-                            run_waiting_for_space(
-                                perform,
-                                &mut *job,
-                                &self.shared.waits_for_room,
-                                &self.waker,
-                            );
-                        }
-                        _ => crate::panics::naming_entry(
-                            &mut *job,
-                            |job| run_job(&self.disk, job),
-                            Job::interrupted_entry,
-                        ),
-                    }
-                    // A state on disk has a job for every batch of writes, and few of them should wait for this query.
-                    let is_due = job.pace() != Pace::State || measured_at.elapsed() >= MEASURE_INTERVAL;
-                    if is_due {
-                        measured_at = Instant::now();
-                    }
-                    let free_bytes = is_due.then(|| self.disk.free_bytes()).flatten();
-                    // Sending only fails if the event loop has exited, so the error is ignored.
-                    let _ = self.report.send(Report { job, free_bytes });
-                    self.waker.wake_by_ref();
-                }
-                Work::Drop(garbage) => {
-                    self.drop_at_leisure(garbage);
-                    self.shared.drops[1].fetch_add(1, Relaxed);
-                }
+impl<S: StateMachine> Runner<S> {
+    fn run(&mut self, work: Work<S>) {
+        self.shared.waiting.fetch_sub(usize::from(work.is_urgent()), Relaxed);
+        match work {
+            Work::Job(job) => self.finish(job),
+            Work::Drop(garbage) => {
+                self.drop_at_leisure(garbage);
+                self.shared.drops[1].fetch_add(1, Relaxed);
             }
         }
+    }
+
+    fn finish(&mut self, mut job: Box<Job<S>>) {
+        match job.pace() {
+            Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
+            _ if job.is_needed_to_start() => {
+                let perform = |op: &DiskOp| self.disk.perform(op);
+                run_waiting_for_space(perform, &mut *job, &self.shared.waits_for_room, &self.waker);
+            }
+            _ => {
+                crate::panics::naming_entry(&mut *job, |job| run_job(&self.disk, job), Job::interrupted_entry)
+            }
+        }
+        // A state on disk has a job for every batch of writes, and few of them should wait for this query.
+        let is_due = job.pace() != Pace::State || self.measured_at.elapsed() >= MEASURE_INTERVAL;
+        if is_due {
+            self.measured_at = Instant::now();
+        }
+        let free_bytes = is_due.then(|| self.disk.free_bytes()).flatten();
+        // Sending only fails if the event loop has exited, so the error is ignored.
+        let _ = self.report.send(Report { job, free_bytes });
+        self.waker.wake_by_ref();
     }
 
     /// Runs a background job. While the node serves requests, sleeps after each fsync to leave the disk to
@@ -371,9 +364,11 @@ impl<S: StateMachine> Lane<S> {
     }
 
     /// Returns whether throttling must stop, because the current work is urgent or urgent work is queued behind
-    /// it.
+    /// it, or because other nodes wait for the thread.
     fn is_in_a_hurry(&self) -> bool {
-        self.shared.waiting.load(Relaxed) > 0 || self.shared.urgent.load(Relaxed)
+        self.shared.waiting.load(Relaxed) > 0
+            || self.shared.urgent.load(Relaxed)
+            || self.pool.as_ref().is_some_and(Pool::has_backlog)
     }
 }
 
@@ -474,9 +469,10 @@ mod tests {
     fn background_jobs_are_not_throttled_when_urgent_or_backlogged() {
         let dir = tempfile::tempdir().unwrap();
         let waker = Waker::noop().clone();
-        let (disk, work, report) = (Files::open(dir.path()).unwrap(), channel().1, channel().0);
-        let lane: Lane<quorate_core::replica::testing::Tape> =
-            Lane { disk, work, shared: Arc::default(), served: Arc::default(), report, waker };
+        let (disk, report, (shared, served)) =
+            (Files::open(dir.path()).unwrap(), channel().0, Default::default());
+        let lane: Runner<quorate_core::replica::testing::Tape> =
+            Runner { disk, shared, served, pool: None, report, waker, measured_at: Instant::now() };
         let hurries = [(false, 0), (true, 0), (false, 1)].map(|(urgent, waiting)| {
             lane.shared.urgent.store(urgent, Relaxed);
             lane.shared.waiting.store(waiting, Relaxed);

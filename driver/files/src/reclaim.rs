@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use super::pacer::Pacer;
+use crate::pacer::Pacer;
 use crate::space::{self, PLENTY, Reclaimer};
 
 /// The maximum number of queued files, each of which holds a file descriptor. When the queue is full, the
@@ -19,7 +19,7 @@ const MAX_WAITING: usize = 64;
 
 /// Starts the reclaim thread. The thread exits once all clones of the returned `Reclaimer` are dropped and its
 /// queue is empty.
-pub(super) fn start(served: &Arc<AtomicU64>) -> io::Result<Reclaimer> {
+pub(crate) fn start(served: &Arc<AtomicU64>) -> io::Result<Reclaimer> {
     let (files, waiting) = sync_channel(MAX_WAITING);
     let served = Arc::clone(served);
     thread::Builder::new().name("reclaim".into()).spawn(move || {

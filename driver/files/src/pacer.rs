@@ -25,7 +25,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Throttles one background task, by sleeping in proportion to the time that the task has worked.
 #[derive(Debug)]
-pub(super) struct Pacer {
+pub(crate) struct Pacer {
     /// A counter that the event loop increments whenever it serves a client or the leader.
     served: Arc<AtomicU64>,
     /// The value of `served` at the last check.
@@ -38,18 +38,18 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) fn new(served: &Arc<AtomicU64>) -> Self {
+    pub(crate) fn new(served: &Arc<AtomicU64>) -> Self {
         Self { served: Arc::clone(served), seen: 0, quiet: Duration::ZERO, resumed: Instant::now() }
     }
 
     /// Returns the time worked since the last sleep.
-    pub(super) fn worked(&self) -> Duration {
+    pub(crate) fn worked(&self) -> Duration {
         self.resumed.elapsed()
     }
 
     /// Sleeps in proportion to the time worked since the last sleep. Returns early if `is_urgent` returns true
     /// or the node is idle.
-    pub(super) fn rest(&mut self, is_urgent: impl Fn() -> bool) {
+    pub(crate) fn rest(&mut self, is_urgent: impl Fn() -> bool) {
         self.rest_for((self.worked() * REST).min(MAX_REST), is_urgent);
         self.resumed = Instant::now();
     }
