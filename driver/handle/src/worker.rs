@@ -1,36 +1,46 @@
-//! The thread on which slow commands, queries and clones of the state run. It is not taken from a runtime's pool,
+//! The lane on which slow commands, queries and clones of the state run. Its thread is not taken from a runtime's pool,
 //! because the node waits for it, and the program may keep that pool busy.
 
-use std::sync::mpsc::{SendError, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::task::Waker;
 
-use crate::driver::{STACK_BYTES, Work};
+use quorate_files::internal::{Lane, Pool};
 
-/// The thread starts with its first work, and ends after this value.
-#[derive(Debug, Default)]
-pub(crate) struct Worker(Option<(Sender<Work>, Option<JoinHandle<()>>)>);
+use crate::driver::Work;
+
+/// The lane starts with its first work, and ends after this value.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    /// The threads of a host of groups. Any other node starts a thread of its own.
+    pool: Option<Pool>,
+    lane: Option<Lane<Work>>,
+}
 
 impl Worker {
-    /// Runs `work` on the thread. If the system refuses a thread, runs it here, which risks no more than an election.
+    pub(crate) const fn new(pool: Option<Pool>) -> Self {
+        Self { pool, lane: None }
+    }
+
+    /// Runs `work`, which catches its own panics. If the system refuses a thread, runs it here, which risks no more than an
+    /// election.
     pub(crate) fn run(&mut self, work: Work) {
-        let start = || {
-            let (sender, queue) = channel::<Work>();
-            let builder = thread::Builder::new().name("quorate-worker".into()).stack_size(STACK_BYTES);
-            (sender, builder.spawn(|| queue.into_iter().for_each(|work| work())).ok())
-        };
-        if let Err(SendError(work)) = self.0.get_or_insert_with(start).0.send(work) {
-            self.0 = None;
-            work();
+        if self.lane.is_none() {
+            let run = |work: Work, _: &mut dyn Iterator<Item = Work>| work();
+            self.lane = Lane::start("quorate-worker", self.pool.as_ref(), Waker::noop().clone(), run).ok();
+        }
+        match &self.lane {
+            Some(lane) => lane.send(work),
+            None => work(),
         }
     }
 
-    pub(crate) const fn has_thread(&self) -> bool {
-        self.0.is_some()
+    pub(crate) const fn has_started(&self) -> bool {
+        self.lane.is_some()
     }
 
     /// Blocks until the work has ended, and has dropped the state.
     pub(crate) fn join(self) {
-        // The work catches its own panics.
-        let _ = self.0.and_then(|(_, thread)| thread).map(JoinHandle::join);
+        if let Some(lane) = self.lane {
+            lane.join();
+        }
     }
 }

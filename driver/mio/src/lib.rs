@@ -21,6 +21,7 @@
 //! | call the cluster from other processes | [`serve`] with an [`Access`], and [`connect`] |
 //! | read at the speed of memory | [`Handle::reader`] |
 //! | keep the state in a database, such as SQLite | [`start_on_disk`], [`Database`] |
+//! | run many clusters on one port, such as one for each tenant | [`groups`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
 //! | do something only on the leader | [`while_leading`] |
@@ -46,6 +47,7 @@
 #[cfg(doctest)]
 mod docs;
 mod event_loop;
+pub mod groups;
 mod poller;
 mod remote;
 mod sockets;

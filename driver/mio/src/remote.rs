@@ -1,4 +1,4 @@
-//! The threads of doors and of remote clients.
+//! The threads of doors, of remote clients and of hosts.
 
 use std::{io, thread};
 
@@ -49,19 +49,32 @@ pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
     Ok(client.into())
 }
 
-fn run<G: Guest>(
+pub(crate) fn run<G: Guest>(
+    guest: G,
+    poller: Poller,
+    sockets: Sockets,
+    span: tracing::Span,
+) -> io::Result<()> {
+    run_after(|| {}, guest, poller, sockets, span)
+}
+
+/// Starts the thread of `guest`, which calls `prepare` first.
+pub(crate) fn run_after<G: Guest>(
+    prepare: fn(),
     mut guest: G,
     mut poller: Poller,
     mut sockets: Sockets,
     span: tracing::Span,
 ) -> io::Result<()> {
     let serve = move || {
+        prepare();
         let (_entered, clock) = (span.enter(), Clock::start());
         // The first turn waits for nothing, because a door's node may have ended already.
         let mut left = Some(0);
         loop {
             if poller.wait(left, &mut sockets) {
                 sockets.read(guest.machine());
+                guest.collect();
                 let is_running = guest.step(clock.mono(), &mut sockets);
                 sockets.write(guest.machine());
                 if !is_running {

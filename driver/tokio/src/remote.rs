@@ -1,4 +1,4 @@
-//! The tasks of doors and of remote clients.
+//! The tasks of doors, of remote clients and of hosts.
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -19,6 +19,7 @@ use tracing::Instrument;
 use crate::clock::Clock;
 use crate::links::Links;
 use crate::timer::{TaskWaker, Timer};
+use crate::watchdog::Watchdog;
 use crate::{Access, Client, ClientConfig, Handle, Interface, Transport};
 
 /// The sleep of a task without a deadline, in microseconds.
@@ -48,7 +49,7 @@ pub fn serve<S: TypedMachine>(
     let door = DoorHost::new(node, access, port.exposure(), Arc::clone(&waker).into())?;
     let mut links = Links::new(port, Security::Plain, DoorHost::LACKS_TLS, Arc::clone(&waker).into());
     links.listen();
-    tokio::spawn(run(door, links, waker).instrument(quorate_handle::internal::host::span_of(node)));
+    tokio::spawn(run(door, links, waker, None).instrument(quorate_handle::internal::host::span_of(node)));
     Ok(())
 }
 
@@ -90,23 +91,26 @@ fn start_client<I: Interface>(
     let host = ClientHost::new::<I>(config, exposure, Arc::clone(&waker).into())?;
     let client = Client::of(&host);
     let links = Links::new(transport, host.security(), ClientHost::LACKS_TLS, Arc::clone(&waker).into());
-    tokio::spawn(run(host, links, waker).in_current_span());
+    tokio::spawn(run(host, links, waker, None).in_current_span());
     Ok(client)
 }
 
 /// Returns the future of a task. Its timer is made at once, so that a runtime without timers panics in the caller.
-fn run<G: Guest, T: Transport>(
+pub(crate) fn run<G: Guest, T: Transport>(
     mut guest: G,
     mut links: Links<T>,
     waker: Arc<TaskWaker>,
+    watchdog: Option<Watchdog>,
 ) -> impl Future<Output = ()> {
     let mut clock = Clock::start(|| SystemTime::UNIX_EPOCH);
     let mut timer = Timer::new(&clock);
     async move {
         waker.attach().await;
         let mut turn = |cx: &mut std::task::Context<'_>| {
+            watchdog.as_ref().inspect(|it| it.note_turn());
             timer.check(cx);
             links.read(cx, guest.machine());
+            guest.collect();
             let now = clock.now().mono;
             let is_running = guest.step(now, &mut links);
             links.write(guest.machine());

@@ -2,7 +2,7 @@
 
 use quorate_core::raft::RoleChange;
 use quorate_core::time::Micros;
-use quorate_handle::driver::{Driver, Work};
+use quorate_handle::driver::{Driver, OnRole, Work};
 use tokio::sync::watch;
 
 /// Marks the [`Handle`](crate::Handle) of a node that runs on tokio.
@@ -11,6 +11,11 @@ pub struct Tokio(pub(crate) watch::Receiver<RoleChange>);
 
 impl Driver for Tokio {
     type Role = watch::Receiver<RoleChange>;
+
+    fn attach(current: RoleChange) -> (Self, Option<OnRole>) {
+        let (role, roles) = watch::channel(current);
+        (Self(roles), Some(Box::new(move |new| _ = role.send_replace(new))))
+    }
 
     fn role(&self, _: RoleChange) -> Self::Role {
         let mut roles = self.0.clone();

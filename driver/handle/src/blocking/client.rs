@@ -25,7 +25,7 @@ struct Closer<I: Interface>(AsyncClient<I>);
 
 impl<I: Interface> Drop for Closer<I> {
     fn drop(&mut self) {
-        if AsyncClient::is_last(&self.0) {
+        if AsyncClient::must_close(&self.0) {
             // A close takes at most a second, unless this is the thread that must step the client's host.
             block_at_most(Duration::from_secs(2), self.0.close());
         }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use crate::driver::{Driver, Work};
+use crate::driver::{Driver, OnRole, Work};
 use crate::host::Started;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Writer, picked};
@@ -28,10 +28,14 @@ pub type AsyncHandle<S> = crate::Handle<S, Threads>;
 
 /// Marks the [`AsyncHandle`] of a node whose slow code runs on plain threads: a node on mio, or on a runtime of your own.
 #[derive(Debug)]
-pub struct Threads(());
+pub struct Threads(pub(crate) ());
 
 impl Driver for Threads {
     type Role = RoleChange;
+
+    fn attach(_: RoleChange) -> (Self, Option<OnRole>) {
+        (Self(()), None)
+    }
 
     fn role(&self, current: RoleChange) -> RoleChange {
         current
@@ -115,7 +119,7 @@ pub(crate) fn check_thread() {
 /// A call panics if it is made from within a node's `apply`, `query` or `inspect`, or within a read of a
 /// [`ModelReader`](super::ModelReader).
 #[must_use = "the node stops when its last handle is dropped"]
-pub struct Handle<S: StateMachine>(AsyncHandle<S>);
+pub struct Handle<S: StateMachine>(pub(crate) AsyncHandle<S>);
 
 impl<S: StateMachine> Clone for Handle<S> {
     fn clone(&self) -> Self {

@@ -1,6 +1,7 @@
 //! `Client`, through which any task or thread of a process calls a cluster of which it is no member.
 
 use std::marker::PhantomData;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -11,13 +12,15 @@ use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 use quorate_core::internal::methods::*;
 use quorate_core::internal::read_reply;
-use quorate_core::replica::Outcome;
+use quorate_core::remote;
+use quorate_core::replica::{Outcome, Refused};
 use quorate_core::typed::calls::Interface;
 use quorate_core::typed::{self};
 
 use super::ClientHost;
 use super::client_host::{Mailbox, Request};
 use crate::QueryWatch;
+use crate::driver::Channel;
 use crate::handle::refuse;
 use crate::reply::CallFuture;
 
@@ -33,21 +36,36 @@ use crate::reply::CallFuture;
 /// stays for an hour, or for a minute if other clients need its place.
 pub struct Client<I>(pub(super) Arc<Owner>, PhantomData<fn() -> I>);
 
-/// What the clones of a client share. Dropping it closes the client.
-pub(super) struct Owner(Arc<Mailbox>);
+/// What the clones of a client share. Dropping it closes a remote client.
+pub(super) enum Owner {
+    Remote(Arc<Mailbox>),
+    /// The calls to a group go through the client that its host keeps for all callers.
+    Hosted(Box<dyn Route>),
+}
+
+/// The way from a client to a group of its own host.
+pub(crate) trait Route: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {
+    fn offer(&self, channel: Channel, request: Request) -> Result<(), Refused>;
+
+    fn abandon_write(&self);
+}
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        drop(self.0.close());
+        drop(self.close());
     }
 }
 
 /// Reports a write whose caller has dropped it before its result has come.
-struct Abandon<'a>(Option<&'a Mailbox>);
+struct Abandon<'a>(Option<&'a Owner>);
 
 impl Drop for Abandon<'_> {
     fn drop(&mut self) {
-        self.0.inspect(|mailbox| mailbox.abandon_write());
+        match self.0 {
+            Some(Owner::Remote(mailbox)) => mailbox.abandon_write(),
+            Some(Owner::Hosted(route)) => route.abandon_write(),
+            None => {}
+        }
     }
 }
 
@@ -56,15 +74,30 @@ impl Owner {
     async fn ask(&self, request: Request) -> Result<Bytes, CallError> {
         let is_write = matches!(&request, Request::Call(call) if call.is_command());
         let (channel, result) = crate::channel();
-        if let Err(why) = self.0.offer(channel, request) {
+        let offered = match self {
+            Self::Remote(mailbox) => mailbox.offer(channel, request),
+            Self::Hosted(route) => route.offer(channel, request),
+        };
+        if let Err(why) = offered {
             return Err(refuse(why).await);
         }
-        let mut abandon = Abandon(is_write.then_some(&self.0));
+        let mut abandon = Abandon(is_write.then_some(self));
         let result = result.await;
         abandon.0 = None;
         match result.or(Err(CallError::Undetermined))?.into_result()? {
             Outcome::Reply(reply) => Ok(reply),
             _ => Err(CallError::Undetermined),
+        }
+    }
+
+    fn close(&self) -> Option<crate::Receiver<()>> {
+        if let Self::Remote(mailbox) = self { Some(mailbox.close()) } else { None }
+    }
+
+    fn reconfigure(&self, change: impl FnOnce(&mut remote::Config)) -> io::Result<()> {
+        match self {
+            Self::Remote(mailbox) => mailbox.reconfigure(change),
+            Self::Hosted(_) => Err(super::invalid("the client of a host has no addresses and no token")),
         }
     }
 
@@ -96,13 +129,16 @@ impl<I> fmt::Debug for Client<I> {
 impl<I: Interface> Client<I> {
     #[doc(hidden)]
     pub fn of(host: &ClientHost) -> Self {
-        Self(Arc::new(Owner(Arc::clone(&host.mailbox))), PhantomData)
+        Self(Arc::new(Owner::Remote(Arc::clone(&host.mailbox))), PhantomData)
     }
 
-    /// Returns whether no other clone and no watch of `client` exists.
-    #[doc(hidden)]
-    pub fn is_last(client: &Self) -> bool {
-        Arc::strong_count(&client.0) == 1
+    pub(crate) fn hosted(route: impl Route) -> Self {
+        Self(Arc::new(Owner::Hosted(Box::new(route))), PhantomData)
+    }
+
+    /// Returns whether `client` has a session of its own, and no other clone and no watch of it exists.
+    pub(crate) fn must_close(client: &Self) -> bool {
+        matches!(*client.0, Owner::Remote(_)) && Arc::strong_count(&client.0) == 1
     }
 
     /// Runs a command exactly once, and returns its reply once the command is fsynced on a majority of the nodes. Dropping
@@ -164,7 +200,7 @@ impl<I: Interface> Client<I> {
         addresses: impl IntoIterator<Item = impl ToString>,
     ) -> io::Result<()> {
         let addresses = addresses.into_iter().map(|it| it.to_string()).collect();
-        client.0.0.reconfigure(|config| config.addresses = addresses)
+        client.0.reconfigure(|config| config.addresses = addresses)
     }
 
     /// Replaces the token of `client` and all its clones. Calls and watches go on. Write `Client::set_token(&client, token)`.
@@ -177,13 +213,17 @@ impl<I: Interface> Client<I> {
     /// The client could not have been started with this token. It keeps the token that it has.
     pub fn set_token(client: &Self, token: impl Into<String>) -> io::Result<()> {
         let token = token.into();
-        client.0.0.reconfigure(|config| config.token = token)
+        client.0.reconfigure(|config| config.token = token)
     }
 
     /// Closes the client with all its clones, and frees its session. This takes at most a second. Calls in progress get no
     /// further attempt, and later calls are refused as [`Stopping`](quorate_core::replica::Refused::Stopping).
+    ///
+    /// This does nothing to a client that a [host of groups](crate::groups) has given out, because the host has the session.
     pub async fn close(&self) {
-        let _ = self.0.0.close().await;
+        if let Some(ended) = self.0.close() {
+            let _ = ended.await;
+        }
     }
 }
 

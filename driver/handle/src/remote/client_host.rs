@@ -20,17 +20,23 @@ use crate::lock;
 use crate::random::random;
 
 /// The number of waiting calls, and their bytes, from which further calls are refused. The machine has the same limits.
-const MAX_CALLS: usize = 1 << 16;
-const MAX_BYTES: usize = 256 << 20;
+pub(crate) const MAX_CALLS: usize = 1 << 16;
+pub(crate) const MAX_BYTES: usize = 256 << 20;
 
-pub(super) enum Request {
+pub(crate) enum Request {
     Call(Call),
     /// A query and its last reply.
     Watch(Bytes, Bytes),
 }
 
+impl Request {
+    pub(crate) fn len(&self) -> usize {
+        if let Self::Call(call) = self { call.len() } else { 0 }
+    }
+}
+
 /// What the handles of a client share with its host.
-pub(super) struct Mailbox {
+pub(crate) struct Mailbox {
     inbox: Mutex<Inbox>,
     waker: Waker,
     /// The present settings, and the transport of the user's if there is one.
@@ -70,7 +76,7 @@ impl Mailbox {
             } else if inbox.calls.len() >= MAX_CALLS || inbox.bytes >= MAX_BYTES {
                 return Err(Refused::Busy);
             }
-            inbox.bytes += if let Request::Call(call) = &request { call.len() } else { 0 };
+            inbox.bytes += request.len();
             inbox.calls.push((channel, request));
             Ok(())
         })
@@ -169,7 +175,8 @@ impl ClientHost {
     }
 }
 
-fn begin(machine: &mut remote::Client<Channel>, channel: Channel, request: Request) {
+#[inline]
+pub(crate) fn begin(machine: &mut remote::Client<Channel>, channel: Channel, request: Request) {
     match request {
         Request::Call(call) => machine.call(channel, call),
         Request::Watch(query, last) => machine.watch(channel, &query, &last),

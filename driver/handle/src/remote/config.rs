@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::groups::door_name;
 use quorate_core::internal::Protection;
 use quorate_core::internal::address::names_loopback;
 use quorate_core::internal::methods::*;
@@ -23,6 +24,8 @@ pub struct ClientConfig {
     pub(super) security: Security,
     is_insecure: bool,
     learns_addresses: bool,
+    /// The length of the cluster's own name, if that of a group follows it.
+    group_at: Option<usize>,
 }
 
 impl ClientConfig {
@@ -40,7 +43,17 @@ impl ClientConfig {
             security: Security::Plain,
             is_insecure: false,
             learns_addresses: true,
+            group_at: None,
         }
+    }
+
+    /// Makes the client call the group `name`, if the addresses are those of hosts with many groups. Any host takes the calls
+    /// to any group. Each client has one group and one connection.
+    #[must_use]
+    pub fn group(mut self, name: impl AsRef<str>) -> Self {
+        let cluster = self.group_at.map_or(&*self.core.cluster, |len| &self.core.cluster[..len]);
+        (self.group_at, self.core.cluster) = (Some(cluster.len()), door_name(cluster, name.as_ref()));
+        self
     }
 
     /// Sets the token by which the nodes' [`Access`](remote::Access) knows this client, with at most 8 KiB. Unless all

@@ -21,7 +21,7 @@ use crate::exposure::Exposure;
 use crate::shared::Shared;
 
 /// The advice for an administrator whose command line is in another program, of which the node does not know the name.
-const OTHER_PROGRAM: Advice = Advice::Subcommands("PROGRAM");
+pub(crate) const OTHER_PROGRAM: Advice = Advice::Subcommands("PROGRAM");
 
 /// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
 pub struct DoorHost {

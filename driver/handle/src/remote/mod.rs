@@ -8,10 +8,10 @@
 //! | `orders.rs` | carries out the orders of a door's administrators |
 
 mod client;
-mod client_host;
+pub(crate) mod client_host;
 mod config;
-mod door_host;
-mod orders;
+pub(crate) mod door_host;
+pub(crate) mod orders;
 
 use std::io;
 
@@ -19,17 +19,18 @@ use quorate_core::raft::NodeId;
 use quorate_core::remote::Action;
 
 pub use self::client::Client;
+pub(crate) use self::client::Route;
 pub use self::client_host::ClientHost;
 pub use self::config::ClientConfig;
 pub use self::door_host::DoorHost;
 use crate::driver::Sockets;
 
-fn invalid(why: impl ToString) -> io::Error {
+pub(crate) fn invalid(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, why.to_string())
 }
 
 /// Performs an action that doors and clients have in common. Returns `false` if the machine has ended.
-fn perform<T>(action: Action<T>, sockets: &mut impl Sockets) -> bool {
+pub(crate) fn perform<T>(action: Action<T>, sockets: &mut impl Sockets) -> bool {
     match action {
         Action::Connect { link, address } => sockets.connect(link, NodeId(0), address),
         Action::Write(link) => sockets.flush(link),

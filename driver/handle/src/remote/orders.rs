@@ -32,10 +32,10 @@ const CHUNKS: usize = 16;
 /// The most backups that one door sends at a time. Each holds a copy of the state.
 const MAX_BACKUPS: usize = 2;
 
-type Outcome = Result<Bytes, OrderError>;
-type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
+pub(crate) type Outcome = Result<Bytes, OrderError>;
+pub(crate) type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
-pub(super) struct Orders {
+pub(crate) struct Orders {
     /// Begins an order. Only a backup writes to the queue.
     begin: Box<dyn Fn(Order, Queue) -> Work + Send>,
     waker: Waker,
@@ -52,7 +52,7 @@ struct Backup {
 }
 
 /// The end of a backup's queue to which its thread writes.
-struct Queue(SyncSender<Vec<u8>>, Waker);
+pub(crate) struct Queue(SyncSender<Vec<u8>>, Waker);
 
 impl Write for Queue {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -69,13 +69,17 @@ impl Write for Queue {
 
 impl Orders {
     /// `waker` is woken whenever [`poll`](Self::poll) has work. Only an order in progress keeps the node running.
-    pub(super) fn new<S: StateMachine, D: Driver>(handle: &Handle<S, D>, waker: Waker) -> Self {
+    pub(crate) fn new<S: StateMachine, D: Driver>(handle: &Handle<S, D>, waker: Waker) -> Self {
         let node = Handle::weak(handle);
-        let begin = move |order, queue| Box::pin(carry_out(node(), order, queue)) as Work;
+        Self::with(move |order, queue| Box::pin(carry_out(node(), order, queue)), waker)
+    }
+
+    /// Like `new`, for orders that `begin` carries out.
+    pub(crate) fn with(begin: impl Fn(Order, Queue) -> Work + Send + 'static, waker: Waker) -> Self {
         Self { begin: Box::new(begin), waker, running: BTreeMap::new(), backups: BTreeMap::new() }
     }
 
-    pub(super) fn begin(&mut self, link: LinkId, order: Order, door: &mut Door) {
+    pub(crate) fn begin(&mut self, link: LinkId, order: Order, door: &mut Door) {
         let (sender, chunks) = sync_channel(CHUNKS);
         let queue = Queue(sender, self.waker.clone());
         let mut refuse = |text: &str| door.finish_order(link, Err(OrderError::not_done(text)));
@@ -96,13 +100,13 @@ impl Orders {
     }
 
     /// Ends the backup of a connection that has closed. Any other order may still take effect.
-    pub(super) fn forget(&mut self, link: LinkId) {
+    pub(crate) fn forget(&mut self, link: LinkId) {
         self.running.remove(&link);
         self.backups.remove(&link);
     }
 
     /// Passes the results that are ready to `door`.
-    pub(super) fn poll(&mut self, door: &mut Door) {
+    pub(crate) fn poll(&mut self, door: &mut Door) {
         let context = &mut Context::from_waker(&self.waker);
         self.running.retain(|link, work| {
             work.as_mut().poll(context).map(|it| door.finish_order(*link, it)).is_pending()
@@ -128,7 +132,7 @@ impl Orders {
     }
 }
 
-async fn carry_out<S: StateMachine, D: Driver>(
+pub(crate) async fn carry_out<S: StateMachine, D: Driver>(
     node: Option<Handle<S, D>>,
     order: Order,
     queue: Queue,
@@ -193,6 +197,7 @@ async fn carry_out<S: StateMachine, D: Driver>(
             let step = MemberChange::Readdress { id, peer_address, client_address: String::new() };
             (change(step).await, Some(ChangeRefused::NoChange))
         }
+        Order::Host(_) => return Err(OrderError::not_done("not done: the node is no host of groups")),
         _ => unreachable!("this crate pins the version of the core"),
     };
     let has_changed = match result {
