@@ -2,6 +2,7 @@
 //!
 //! One line gives a program the subcommands `init`, `status`, `health`, `member`, `transfer`, `upgrade`, `align`,
 //! `align-time`, `skip`, `backup`, `log`, `verify`, `restore` and `recover`. A program on SQLite also gets `sql` and `import`.
+//! A program with many groups calls `mount_groups` instead.
 //!
 //! ```no_run
 //! # #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
@@ -44,4 +45,4 @@ mod shell;
 mod text;
 
 #[cfg(feature = "mount")]
-pub use commands::{mount, mount_on_disk};
+pub use commands::{mount, mount_groups, mount_on_disk};

@@ -6,7 +6,7 @@ use std::path::Path;
 use indicatif::ProgressBar;
 use lexopt::Parser;
 use quorate_core::bytes::Bytes;
-use quorate_core::internal::{BackupReader, StateOutline};
+use quorate_core::internal::BackupReader;
 use quorate_core::raft::NodeId;
 use quorate_core::remote::{Order, Report};
 use quorate_core::replica::{RestoreError, StateMachine};
@@ -14,10 +14,12 @@ use quorate_core::storage::{BackupError, BackupMeta};
 use quorate_files::internal::recovery::backup_file;
 use serde::Serialize;
 
+use super::Program;
 use super::doors::{Doors, Node};
 use super::kind::Kind;
 use super::show::{progress, tell};
 use super::unusable;
+use crate::arguments::Arguments;
 use crate::flags::Usage;
 use crate::output::Output;
 use crate::shell::Failure;
@@ -51,6 +53,7 @@ impl From<&BackupMeta> for Described {
     }
 }
 
+type SavePlain = fn(&Path, &mut dyn io::Read) -> io::Result<()>;
 type Push = fn(&[u8]) -> Result<(), RestoreError>;
 
 /// The bytes of a node's backup, which are verified as they arrive.
@@ -104,23 +107,29 @@ impl io::Read for Download {
     }
 }
 
-pub(super) fn backup<S: StateMachine>(
-    parser: Parser,
-    own: &StateOutline,
-    kind: &Kind<S>,
-) -> Result<(), Failure> {
+pub(super) fn backup<S: StateMachine>(parser: Parser, own: &Program, kind: &Kind<S>) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("backup", HELP, (parser, own), &["plain", "stale"])?;
     let path = Path::new(&arguments.exactly(["a FILE"])?[0]);
-    let begin = || Download::begin(&doors, arguments.flag("stale").is_some());
-    let saved = match (arguments.flag("plain"), &kind.database) {
-        (None, _) => save(path, begin)?,
+    save_one(&doors, &arguments, path, kind.database.as_ref().map(|it| it.save_plain))
+}
+
+/// Saves the cluster behind `doors` as the `arguments` say, and prints what was saved.
+pub(super) fn save_one(
+    doors: &Doors,
+    arguments: &Arguments,
+    path: &Path,
+    save_plain: Option<SavePlain>,
+) -> Result<(), Failure> {
+    let is_stale = arguments.flag("stale").is_some();
+    let saved = match (arguments.flag("plain"), save_plain) {
+        (None, _) => save_from(doors, is_stale, path)?,
         (Some(_), None) => return Err(Usage::flag("plain", "is only for a program on SQLite").into()),
         (Some(_), Some(_)) if path == "-" => {
             return Err(Usage::flag("plain", "needs the name of a file").into());
         }
-        (Some(_), Some(tools)) => {
-            let mut download = begin()?;
-            (tools.save_plain)(path, &mut download).map_err(|error| match error.kind() {
+        (Some(_), Some(save_plain)) => {
+            let mut download = Download::begin(doors, is_stale)?;
+            save_plain(path, &mut download).map_err(|error| match error.kind() {
                 ErrorKind::AlreadyExists | ErrorKind::NotFound | ErrorKind::PermissionDenied => {
                     unusable(error)
                 }
@@ -136,17 +145,18 @@ pub(super) fn backup<S: StateMachine>(
             backup.index,
             backup.bytes
         );
-        tell(&arguments, &backup, &text);
+        tell(arguments, &backup, &text);
     }
     Ok(())
 }
 
 /// Returns what was saved, unless a line about it could end up within the backup.
-fn save(
+pub(super) fn save_from(
+    doors: &Doors,
+    is_stale: bool,
     path: &Path,
-    begin: impl FnOnce() -> Result<Download, Failure>,
 ) -> Result<Option<(Described, NodeId)>, Failure> {
-    let (mut output, mut download) = (Output::create(path, true)?, begin()?);
+    let (mut output, mut download) = (Output::create(path, true)?, Download::begin(doors, is_stale)?);
     while let chunk = download.next()?
         && !chunk.is_empty()
     {

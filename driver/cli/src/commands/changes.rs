@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 
 use lexopt::Parser;
-use quorate_core::internal::StateOutline;
 use quorate_core::raft::{NodeId, Version};
 use quorate_core::remote::{Order, Report};
 use quorate_core::typed::decode;
 
+use super::Program;
 use super::doors::{Doors, Node};
 use super::show::{progress, tell};
 use crate::arguments::Arguments;
@@ -118,7 +118,7 @@ earlier one instead.
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
 
-fn node_id(text: &OsStr) -> Result<NodeId, Usage> {
+pub(super) fn node_id(text: &OsStr) -> Result<NodeId, Usage> {
     let id = text.to_str().and_then(|it| it.parse().ok()).filter(|it| *it > 0);
     id.map(NodeId)
         .ok_or_else(|| Usage(format!("'{}' is no id of a node, which is a number from 1 on", text.display())))
@@ -131,13 +131,13 @@ fn node_with_address(text: &OsStr) -> Result<(NodeId, String), Usage> {
     Ok((node_id(id.as_ref())?, address.into()))
 }
 
-fn confirm(arguments: &Arguments) -> Result<(), Usage> {
+pub(super) fn confirm(arguments: &Arguments) -> Result<(), Usage> {
     let missing = || Usage("nothing was done, because this cannot be undone; confirm it with --yes".into());
     arguments.flag("yes").map(drop).ok_or_else(missing)
 }
 
 /// Fails for a node that could not pass an order on to a leader.
-fn knows_leader(report: &Report) -> Result<(), String> {
+pub(super) fn knows_leader(report: &Report) -> Result<(), String> {
     report
         .leader
         .map(drop)
@@ -145,7 +145,7 @@ fn knows_leader(report: &Report) -> Result<(), String> {
 }
 
 /// Gives `order` to `node`, and prints `done`, or `needless` if the cluster was already as the order asks.
-fn give(
+pub(super) fn give(
     mut node: Node,
     order: &Order,
     arguments: &Arguments,
@@ -160,14 +160,14 @@ fn give(
     Ok(())
 }
 
-pub(super) fn init(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn init(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("init", INIT_HELP, (parser, own), &[])?;
     arguments.exactly([])?;
     let node = doors.choose(|it| Ok(it.cluster_id.is_some()))?;
     give(node, &Order::Found, &arguments, "founded the cluster", "the cluster exists")
 }
 
-pub(super) fn member(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn member(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("member", MEMBER_HELP, (parser, own), &[])?;
     let verb = arguments.operands.first().and_then(|it| it.to_str());
     let (id, order, [done, needless]) = match (verb, arguments.operands.get(1..).unwrap_or_default()) {
@@ -222,7 +222,7 @@ pub(super) fn member(parser: Parser, own: &StateOutline) -> Result<(), Failure> 
     give(node, &order, &arguments, &format!("node {id} {done}"), &format!("node {id} {needless}"))
 }
 
-pub(super) fn transfer(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn transfer(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("transfer", TRANSFER_HELP, (parser, own), &[])?;
     let to =
         if arguments.operands.is_empty() { None } else { Some(node_id(&arguments.exactly(["one ID"])?[0])?) };
@@ -236,7 +236,7 @@ pub(super) fn transfer(parser: Parser, own: &StateOutline) -> Result<(), Failure
 }
 
 /// `build` is what this program supports.
-pub(super) fn upgrade(parser: Parser, own: &StateOutline, build: Version) -> Result<(), Failure> {
+pub(super) fn upgrade(parser: Parser, own: &Program, build: Version) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("upgrade", UPGRADE_HELP, (parser, own), &["yes"])?;
     arguments.exactly([])?;
     confirm(&arguments)?;
@@ -252,11 +252,15 @@ pub(super) fn upgrade(parser: Parser, own: &StateOutline, build: Version) -> Res
             Version::new(version, level)
         )));
     }
-    let done = format!("the cluster has version {version} and feature level {level}");
+    let done = if own.has_groups && arguments.flag("group").is_none() {
+        "all groups have the version and the feature levels of the hosts' build".into()
+    } else {
+        format!("the cluster has version {version} and feature level {level}")
+    };
     give(node, &Order::Upgrade, &arguments, &done, &format!("{done} already"))
 }
 
-pub(super) fn align_time(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn align_time(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("align-time", ALIGN_TIME_HELP, (parser, own), &["yes"])?;
     arguments.exactly([])?;
     confirm(&arguments)?;
@@ -265,7 +269,7 @@ pub(super) fn align_time(parser: Parser, own: &StateOutline) -> Result<(), Failu
     give(node, &Order::AlignTime, &arguments, done, done)
 }
 
-pub(super) fn align(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn align(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("align", ALIGN_HELP, (parser, own), &["yes"])?;
     let id = node_id(&arguments.exactly(["the ID of the node whose state counts"])?[0])?;
     confirm(&arguments)?;
@@ -276,7 +280,7 @@ pub(super) fn align(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
     give(node, &Order::Align, &arguments, &done, &done)
 }
 
-pub(super) fn skip(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn skip(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("skip", SKIP_HELP, (parser, own), &["yes"])?;
     let [text] = arguments.exactly(["the INDEX that 'health' names"])?;
     let index = text.to_str().and_then(|it| it.parse().ok());

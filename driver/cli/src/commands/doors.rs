@@ -11,11 +11,13 @@ use lexopt::Parser;
 use quorate_core::bytes::Bytes;
 use quorate_core::internal::address::names_loopback;
 use quorate_core::internal::{Conversation, KnownDoors, Protection, StateOutline, address};
-use quorate_core::remote::{Order, OrderError, Report};
+use quorate_core::remote::{HostOrder, Order, OrderError, Report};
 use quorate_tls::internal::stream::Stream;
 use quorate_tls::internal::wire::Tls;
 use serde::de::DeserializeOwned;
 
+use super::Program;
+use super::groups::Hosts;
 use super::others::Others;
 use super::show::progress;
 use crate::arguments::Arguments;
@@ -38,6 +40,9 @@ Reaching the nodes
 
 Exit codes:";
 
+const GROUP_HELP: &str =
+    "  --group NAME             mean the members of this group, and not the hosts\n\nExit codes:";
+
 /// The time for which a door may be silent. It sends two pulses a second while it works.
 const SILENCE: Duration = Duration::from_secs(5);
 
@@ -49,8 +54,8 @@ pub(super) struct Doors {
     pub(super) addresses: Vec<String>,
     token: String,
     cluster: String,
-    /// The state of this program, which the nodes must have too.
-    own: StateOutline,
+    /// The state of this program, which the nodes must have too, or `None` for a group of hosts that have been checked.
+    own: Option<StateOutline>,
     tls: Option<Arc<dyn Tls>>,
     /// `None` if only the given addresses are meant.
     protection: Option<Protection>,
@@ -79,11 +84,29 @@ pub(super) struct Absence {
 }
 
 impl Doors {
-    /// Parses the command line of a subcommand that reaches doors. See [`parse`](super::parse).
+    /// Parses the command line of a subcommand that reaches doors. See [`parse`](super::parse). If the program has groups, the
+    /// subcommand also takes `--group`, and then gets the doors of that group.
     pub(super) fn parse(
         command: &'static str,
         help: &str,
-        (parser, own): (Parser, &StateOutline),
+        (parser, own): (Parser, &Program),
+        known: &[&str],
+    ) -> Result<(Self, Arguments), Failure> {
+        if !own.has_groups {
+            return Self::parse_for_hosts(command, help, (parser, own), known);
+        }
+        let (help, known) = (help.replacen("\nExit codes:", GROUP_HELP, 1), [known, &["group="]].concat());
+        let (doors, arguments) = Self::parse_for_hosts(command, &help, (parser, own), &known)?;
+        let Some(group) = arguments.flag("group") else { return Ok((doors, arguments)) };
+        let group = flags::text("group", group.clone())?;
+        Ok((Hosts::survey(&doors)?.doors_of(&group), arguments))
+    }
+
+    /// Like `parse`, but always returns the doors that the operator has named.
+    pub(super) fn parse_for_hosts(
+        command: &'static str,
+        help: &str,
+        (parser, own): (Parser, &Program),
         known: &[&str],
     ) -> Result<(Self, Arguments), Failure> {
         let help = help.replacen("\nExit codes:", HELP, 1);
@@ -117,7 +140,7 @@ impl Doors {
                 addresses,
                 token: quorate_core::internal::trim_token(&token).into(),
                 cluster,
-                own: own.clone(),
+                own: Some(own.outline.clone()),
                 tls,
                 protection,
                 timeout,
@@ -129,6 +152,12 @@ impl Doors {
     /// Returns the same doors for a command that means these very nodes.
     pub(super) fn only_given(&self) -> Self {
         Self { protection: None, ..self.clone() }
+    }
+
+    /// Returns the doors of the group that has the door name `cluster`, at these `addresses` or else at the given ones.
+    pub(super) fn of_group(&self, cluster: String, addresses: Vec<String>) -> Self {
+        let addresses = if addresses.is_empty() { self.addresses.clone() } else { addresses };
+        Self { addresses, cluster, own: None, ..self.only_given() }
     }
 
     /// Begins a search for the members at other doors.
@@ -219,7 +248,7 @@ impl Doors {
         let outline = link.exchange().map_err(passing)?.ok();
         let (theirs, migration) =
             outline.and_then(|it| decode::<(StateOutline, Option<String>)>(&it).ok()).unzip();
-        if let Some(why) = theirs.and_then(|it| self.own.conflict(&it, self.cluster.is_empty())) {
+        if let Some(why) = theirs.and_then(|it| self.own.as_ref()?.conflict(&it, self.cluster.is_empty())) {
             let Report { cluster, .. } = report;
             let text = format!(
                 "the cluster {cluster} runs another program: {why}; check --connect, or use that program"
@@ -277,8 +306,13 @@ impl Node {
 
     /// Gives the node an order, and returns the reply.
     pub(super) fn order(&mut self, order: &Order) -> Result<Bytes, Failure> {
-        let has_effect =
-            !matches!(order, Order::Backup { .. } | Order::More | Order::Sql { writes: false, .. });
+        let has_effect = !matches!(
+            order,
+            Order::Backup { .. }
+                | Order::More
+                | Order::Sql { writes: false, .. }
+                | Order::Host(HostOrder::Overview | HostOrder::Upload { .. })
+        );
         self.link.conversation.give(order);
         let result = self.link.exchange().unwrap_or_else(|error| {
             Err(OrderError { may_have_run: true, text: format!("the connection was lost: {error}") })
@@ -288,6 +322,9 @@ impl Node {
             if error.may_have_run && has_effect {
                 let advice = match order {
                     Order::Sql { .. } => "look at the rows before you repeat the SQL",
+                    Order::Host(HostOrder::Restore { .. }) => {
+                        "see 'quorate group list' before you restore again"
+                    }
                     _ => "see 'quorate status', or repeat the command",
                 };
                 Failure::Failed { code: NOT_KNOWN, text: format!("{text}; {advice}") }
@@ -306,7 +343,7 @@ impl Node {
 }
 
 /// Decodes a reply, and skips the fields that a later release has added.
-fn decode<T: DeserializeOwned>(reply: &[u8]) -> Result<T, String> {
+pub(super) fn decode<T: DeserializeOwned>(reply: &[u8]) -> Result<T, String> {
     ciborium::from_reader(reply).map_err(|error| format!("{error:?}"))
 }
 

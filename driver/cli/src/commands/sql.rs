@@ -4,11 +4,12 @@ use std::io::{self, Read};
 
 use ciborium::Value;
 use lexopt::Parser;
-use quorate_core::internal::{SqlReply, SqlResult, StateOutline, has_effects};
+use quorate_core::internal::{SqlReply, SqlResult, has_effects};
 use quorate_core::raft::Version;
 use quorate_core::remote::Order;
 use quorate_core::typed::decode;
 
+use super::Program;
 use super::doors::Doors;
 use super::show::{json, table, tell};
 use super::unusable;
@@ -28,8 +29,11 @@ unless you give --write. The table is for reading; --json has the exact values, 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether a write was done.
 ";
 
-pub(super) fn sql(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn sql(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("sql", HELP, (parser, own), &["write"])?;
+    if own.has_groups {
+        arguments.required("group")?;
+    }
     let text = match &arguments.exactly(["the SQL, in quotes"])?[0] {
         operand if operand == "-" => {
             let mut bytes = Vec::new();

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use lexopt::Parser;
-use quorate_core::internal::StateOutline;
 use quorate_core::remote::Report;
 use serde::Serialize;
 
+use super::Program;
 use super::doors::{Absence, Doors, Node, refuse_several_clusters};
 use super::others::Other;
 use super::show::{table, tell};
@@ -66,7 +66,7 @@ fn warnings(report: &Report) -> String {
     report.warnings.iter().map(|it| format!("node {} warns: {}\n", report.id, printable(it))).collect()
 }
 
-pub(super) fn status(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn status(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("status", STATUS_HELP, (parser, own), &[])?;
     arguments.exactly([])?;
     let (mut addresses, mut nodes, mut others) = (doors.addresses.clone(), doors.survey(), doors.others());
@@ -124,11 +124,13 @@ pub(super) fn status(parser: Parser, own: &StateOutline) -> Result<(), Failure> 
     }
 }
 
-pub(super) fn health(parser: Parser, own: &StateOutline) -> Result<(), Failure> {
+pub(super) fn health(parser: Parser, own: &Program) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("health", HEALTH_HELP, (parser, own), &["can-stop"])?;
     arguments.exactly([])?;
     let asks_to_stop = arguments.flag("can-stop").is_some();
-    if asks_to_stop && doors.addresses.len() > 1 {
+    if asks_to_stop && arguments.flag("group").is_some() {
+        return Err(Usage::flag("can-stop", "concerns a whole host, so leave out --group").into());
+    } else if asks_to_stop && doors.addresses.len() > 1 {
         return Err(Usage::flag("can-stop", "concerns one node, so give --connect only its door").into());
     }
     let nodes = doors.survey();
