@@ -1,5 +1,5 @@
 //! A host of many Raft groups, each of which replicates one counter. Three processes each have a member of every
-//! group. The manual's page `library/groups.md` explains the design.
+//! group. The manual's page `library/own_host.md` explains the design.
 //!
 //! These commands start three hosts, create 10,000 groups, and write to one of them:
 //!

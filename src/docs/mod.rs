@@ -38,9 +38,10 @@ pages_of_drivers!(
     cluster,
     releases,
     guarantees,
-    database
+    database,
+    groups
 );
-pages!(layers, transitions, fuzzing, runtime, io_contract, groups);
+pages!(layers, transitions, fuzzing, runtime, io_contract, own_host);
 // The server's crate tests the example of this page.
 #[cfg(all(feature = "sim", not(doctest)))]
 pages!(service);
