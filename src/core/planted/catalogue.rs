@@ -211,6 +211,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("forwarded-run-has-no-origin", Node, "a follower finds no trace of its run in the log, and reports that it has not run", "embedded"),
     bug("callers-are-not-gathered", Clerk, "the first caller that returns gets a log write of its own", "embedded"),
     bug("group-is-founded-without-a-claim", Node, "a host with an empty volume founds its groups a second time", "embedded"),
+    bug("old-founder-takes-calls", Node, "an old copy of a group's first member serves alone", "embedded"),
     bug("unlisted-folder-is-deleted", Node, "a host deletes the files of a member that its outdated directory lacks", "embedded"),
     bug("unfinished-group-takes-calls", Node, "a group takes writes while its only member may still be given up", "embedded"),
     bug("groups-of-a-kind-share-a-client", Node, "a host sends the calls of one group to another of the same kind", "embedded"),

@@ -108,7 +108,10 @@ pub(super) struct Group {
     pub(super) leaving: Vec<Seat>,
     /// Whether the group's leader has reported that its voters are those of `seats`.
     pub(super) is_settled: bool,
-    /// The version of that report.
+    /// Whether such a report has ever had several voters. A member that is the only voter of this group comes from an old copy of
+    /// a volume, and would acknowledge writes that the others never see.
+    pub(super) has_peers: bool,
+    /// The version of the last report.
     pub(super) version: Version,
 }
 
@@ -123,6 +126,7 @@ impl Group {
             seats,
             leaving,
             is_settled: false,
+            has_peers: false,
             version,
         }
     }
@@ -203,10 +207,12 @@ pub enum Command {
         version: Version,
         is_complete: bool,
     },
-    /// Gives a new folder to a member that its group has removed.
+    /// Gives a new folder to a member that can never serve again. The old folder stays if the member `is_outdated`, and is
+    /// deleted if its group has removed it.
     Renew {
         name: String,
         member: MemberId,
+        is_outdated: bool,
     },
     Deleted {
         members: Vec<MemberId>,
@@ -259,7 +265,7 @@ impl Model for Directory {
             Command::Settle { name, epoch, version, is_complete } => {
                 return self.settle(&name, epoch, version, is_complete);
             }
-            Command::Renew { name, member } => return self.renew(&name, member),
+            Command::Renew { name, member, is_outdated } => return self.renew(&name, member, is_outdated),
             Command::Deleted { members } => members.iter().for_each(|it| _ = self.deletions.remove(it)),
             Command::Upgrade => return self.upgrade(),
         }
@@ -454,6 +460,7 @@ impl Directory {
         self.groups.get(name).filter(|it| it.epoch == epoch && is_free(it)).ok_or(OUTDATED)?;
         let group = self.groups.get_mut(name).ok_or(OUTDATED)?;
         (group.phase, group.version) = (Phase::Serving, version);
+        group.has_peers |= group.seats.len() > 1;
         if is_complete {
             group.is_settled = true;
             let gone = core::mem::take(&mut group.leaving);
@@ -462,13 +469,13 @@ impl Directory {
         Ok(())
     }
 
-    fn renew(&mut self, name: &str, member: MemberId) -> Reply {
+    fn renew(&mut self, name: &str, member: MemberId, is_outdated: bool) -> Reply {
         let number = self.next_number();
         let group = self.groups.get_mut(name).ok_or(OUTDATED)?;
         let seat = group.seats.iter_mut().find(|it| it.member == member).ok_or(OUTDATED)?;
         let old = core::mem::replace(seat, Seat { member: MemberId(number), ..*seat });
         (group.epoch, group.is_settled) = (number, false);
-        self.record_deletions([old].into_iter(), None);
+        self.record_deletions((!is_outdated).then_some(old).into_iter(), None);
         Ok(())
     }
 }

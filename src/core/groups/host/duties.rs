@@ -119,7 +119,17 @@ mod tests {
         let ids = |ids: &[u64]| Vec::from_iter(ids.iter().copied().map(NodeId));
         let seats = hosts.iter().map(|&it| Seat { host: NodeId(it), member: MemberId(it) }).collect();
         let (kind, leaving, version) = Default::default();
-        let group = Group { kind, number: 1, phase, epoch: 1, seats, leaving, is_settled: false, version };
+        let group = Group {
+            kind,
+            number: 1,
+            phase,
+            epoch: 1,
+            seats,
+            leaving,
+            is_settled: false,
+            has_peers: false,
+            version,
+        };
         let membership = &Membership { all: ids(all), connected: ids(connected), ready: ids(ready) };
         let leader =
             Leader { host: NodeId(1), membership, version, wanted_version: version, replicas: 3, reachable };

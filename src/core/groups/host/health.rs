@@ -162,7 +162,7 @@ impl<T: Tag, C> Host<T, C> {
             |id: &&MemberId| !self.members.all.contains_key(id) && !directory.deletions.contains_key(id);
         if let Some(id) = self.members.folders.iter().find(is_unknown) {
             warnings.push(format!(
-                "the directory has no record of {} folders, such as {id}; they are left from an old copy of the volume or from a \
+                "the directory has no record of {} folders, such as {id}; they are from an old copy of the volume or from a \
                  restore that has failed, and stay until you delete them",
                 self.members.folders.iter().filter(is_unknown).count()
             ));

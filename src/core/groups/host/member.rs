@@ -8,11 +8,13 @@ use core::mem;
 
 use super::duties::{Duty, Leader, Progress};
 use super::running::Running;
+use super::view::View;
 use super::{End, Party, Placement, Survey, Tag};
 use crate::clerk::Call;
 use crate::groups::MemberId;
 use crate::groups::directory::{Command, Group, Phase};
 use crate::groups::multiplexer::Target;
+use crate::node::Fault;
 use crate::node::embedded::Embedded;
 use crate::raft::{Change, MemberChange, NodeId};
 use crate::replica::Request;
@@ -56,6 +58,8 @@ pub(super) struct Member<T> {
     may_found: bool,
     /// Whether the group has removed this member, so that its files can never serve again.
     is_removed: bool,
+    /// Whether its files are from an old copy of the volume, and the node cannot repair itself, unless its group has no peers.
+    is_outdated: bool,
     /// The hosts that the node was given at its start, the time of that start, and whether its folder was new.
     started_with: Vec<NodeId>,
     pub(super) started_at: Micros,
@@ -84,6 +88,7 @@ impl<T: Tag> Member<T> {
             is_listed: true,
             may_found: false,
             is_removed: false,
+            is_outdated: false,
             started_with: Vec::new(),
             started_at: 0,
             is_new: false,
@@ -123,6 +128,16 @@ impl<T: Tag> Member<T> {
         self.is_new && !self.has_been_ready
     }
 
+    /// Returns whether the node, which is its only voter, must end before it says a word. Every group begins with one voter. An old copy of that member
+    /// would elect itself, acknowledge writes, and tell the other members that they were removed. So a node may be the only
+    /// voter only while a recent directory says that its group has never had more.
+    pub(super) fn may_be_old_founder(&mut self, view: &View) -> bool {
+        let is_suspect =
+            !view.is_confirmed() || view.directory.groups.get(&self.group).is_some_and(|it| it.has_peers);
+        self.is_outdated |= is_suspect;
+        is_suspect
+    }
+
     pub(super) const fn has_duty(&self) -> bool {
         !matches!(self.progress, Progress::Resting(_))
     }
@@ -137,11 +152,16 @@ impl<T: Tag> Member<T> {
         let (own, name) = (survey.host, self.group.clone());
         let is_first = group.hosts().next() == Some(own);
         let is_wanted = group.hosts().any(|it| it == own);
-        if self.is_removed || (is_first && group.phase == Phase::Placed && !self.may_found) {
+        if self.is_outdated && !survey.view.is_confirmed() {
+            return None;
+        }
+        self.is_outdated &= group.has_peers;
+        let is_spent = self.is_removed || self.is_outdated;
+        if is_spent || (is_first && group.phase == Phase::Placed && !self.may_found) {
             is_wanted.then_some(())?;
             self.stage = Stage::Asking;
-            return Some(Start::Ask(if self.is_removed {
-                Command::Renew { name, member: self.id }
+            return Some(Start::Ask(if is_spent {
+                Command::Renew { name, member: self.id, is_outdated: !self.is_removed }
             } else {
                 Command::Claim { name, epoch: group.epoch }
             }));
@@ -178,7 +198,7 @@ impl<T: Tag> Member<T> {
         self.needs_review = true;
         match (&self.stage, self.progress) {
             (Stage::Asking, _) => {
-                self.may_found = is_done && !self.is_removed;
+                self.may_found = is_done && !self.is_removed && !self.is_outdated;
                 self.stage = Stage::Waiting(if self.may_found { now } else { now + FIRST_PAUSE });
             }
             // The pause lets the host's copy of the directory get the report.
@@ -204,6 +224,7 @@ impl<T: Tag> Member<T> {
     /// Takes the node out, because it has come to this `end`.
     pub(super) fn end(&mut self, end: &End, now: Micros) -> Option<Box<Running<T>>> {
         self.is_removed |= self.running()?.machine.is_removed();
+        self.is_outdated |= matches!(end, End::Halted(Fault::Fenced(_)));
         let Stage::Running(running) = mem::replace(&mut self.stage, Stage::Waiting(now)) else { return None };
         match end {
             // The directory usually says soon that the member has moved.

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::lobby::{Reception, Visit, Wish};
 use super::schedule::{Actor, Owner};
-use super::{Action, Host, Life, Party, Tag};
+use super::{Action, End, Host, Life, Party, Tag};
 use crate::groups::directory::Directory;
 use crate::groups::kinds::door_of;
 use crate::groups::multiplexer::Target;
@@ -184,13 +184,15 @@ impl<T: Tag, C> Host<T, C> {
                 *action = Action::Member(id, embedded::Action::Note(core::mem::take(text)));
             }
         }
-        if let Some(end) = end {
-            self.end_member(id, end);
-            return None;
-        }
         self.is_review_due |= !running.results.is_empty()
             || (id == MemberId::DIRECTORY && self.view.is_behind(&running.machine));
-        Some((running.deadline(), running.machine.is_gathering_writes()))
+        let (next, is_alone) =
+            ((running.deadline(), running.machine.is_gathering_writes()), running.machine.is_only_voter());
+        let is_suspect =
+            is_alone && self.members.all.get_mut(&id).is_some_and(|it| it.may_be_old_founder(&self.view));
+        let Some(end) = end.or(is_suspect.then_some(End::Stopped)) else { return Some(next) };
+        self.end_member(id, end);
+        None
     }
 
     /// Returns the visitor's deadline, or `None` if it has left the lobby.

@@ -37,6 +37,16 @@ impl<S: StateMachine, T> Embedded<S, T> {
         })
     }
 
+    pub(crate) fn is_only_voter(&self) -> bool {
+        planted!("old-founder-takes-calls" => return false);
+        let Some((replica, identity)) = self.node.replica().zip(self.node.situation.identity) else {
+            return false;
+        };
+        // A repaired node may be replaying the entries in which its lost disk was the only voter.
+        let members = replica.raft().configuration();
+        members.voters[..] == [identity.node] && members.names(identity.node, identity.disk)
+    }
+
     /// Returns the state with its index, unless it is missing, lent or doubted.
     pub(crate) fn trusted_state(&self) -> Option<(&S, u64)> {
         let replica = self.node.replica()?;

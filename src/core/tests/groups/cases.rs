@@ -4,7 +4,8 @@ use std::assert_matches;
 
 use quorate_core::clerk::CallError;
 use quorate_core::groups::testing::{Hosts, Volume};
-use quorate_core::groups::{GroupSet, Order};
+use quorate_core::groups::{GroupRef, GroupSet, Order};
+use quorate_core::internal::planted;
 use quorate_core::raft::NodeId;
 use quorate_core::{Kv, KvCalls};
 
@@ -143,6 +144,34 @@ fn wiped_host_gets_its_members_back() {
     assert!(hosts.elapsed() - since <= 15 * SECOND, "{:?}", hosts.elapsed() - since);
     hosts.crash(2);
     assert_whole(hosts, set);
+}
+
+fn old_founder_is_replaced() {
+    let hosts = &mut Logged(Hosts::new(3, kinds::<0>())).0;
+    let ticket = hosts.begin_order(Order::Create(GroupRef { name: "a".into(), kind: "list".into() }));
+    while hosts.leaders("a").is_empty() {
+        hosts.run_for(SECOND / 1_000);
+    }
+    let founder = hosts.leaders("a")[0];
+    let copy = hosts.copy_volume(founder);
+    assert!(
+        !hosts.log().iter().any(|it| it.contains("a#") && it.contains("is a voter")),
+        "the copy is too late"
+    );
+    hosts.finish(ticket).unwrap();
+    hosts.group::<List>("a").write(1).unwrap();
+    hosts.replace_volume(founder, copy);
+    hosts.start(founder);
+    let ticket = hosts.at(founder).group::<List>("a").begin_write(&2);
+    assert_eq!(hosts.finish(ticket), Ok(vec![2]));
+    hosts.run_until(|it| is_settled(it) && (1..=3).all(|host| it.health(host).unwrap().can_stop()));
+    assert_eq!(hosts.copy_volume(founder).members(), 2);
+}
+
+#[test]
+fn old_copy_of_the_first_member_takes_no_call_and_is_replaced() {
+    old_founder_is_replaced();
+    planted::assert_fails("old-founder-takes-calls", old_founder_is_replaced);
 }
 
 #[test]
